@@ -12,9 +12,11 @@ A check function builds its `Verdict` with one of four functions:
     unknown("the cluster never became ready")
 """
 
+from collections.abc import Callable
 from enum import Enum
 
 from kvcore.structs import FrozenStruct
+from kvcore.viz.figure import Picture
 
 LINES_COUNT = 6
 FACT_CHARACTERS = 160
@@ -48,11 +50,13 @@ class Verdict(FrozenStruct):
     seed: int | None = None
     hint: str = ""
     trace: tuple[str, ...] = ()
+    diagram: Callable[[], Picture] | None = None  # lazy, so that grading draws nothing
+    score: tuple[int, int] | None = None  # parts passed and parts in total, for partial credit
 
 
-def passed(observed: str = "") -> Verdict:
+def passed(observed: str = "", *, diagram: Callable[[], Picture] | None = None) -> Verdict:
     """Return a PASS verdict; `observed` summarizes what was tested."""
-    return Verdict(VerdictStatus.PASS, observed)
+    return Verdict(VerdictStatus.PASS, observed, diagram=diagram)
 
 
 def not_yet(
@@ -62,13 +66,17 @@ def not_yet(
     seed: int | None = None,
     hint: str = "",
     trace: tuple[str, ...] | list[str] = (),
+    diagram: Callable[[], Picture] | None = None,
+    score: tuple[int, int] | None = None,
 ) -> Verdict:
     """Return a NOT YET verdict; `trace` lists the steps of the failing case, one per line.
 
     If `observed` mentions a coroutine, the hint about a missing `await` replaces `hint`.
     """
     hint = "await" if "<coroutine object" in observed or "'coroutine' object" in observed else hint
-    return Verdict(VerdictStatus.NOT_YET, observed, required, seed, hint, tuple(trace))
+    return Verdict(
+        VerdictStatus.NOT_YET, observed, required, seed, hint, tuple(trace), diagram, score
+    )
 
 
 def not_attempted(placeholders: str = "") -> Verdict:
