@@ -39,6 +39,8 @@ dependencies:
   - ruff>=0.9
   - pip:
       - import-linter>=2.7
+      - libcst>=1.9
+      - mutmut>=3.10,<3.11
       - nats-py>=2.16,<2.17   # conda-forge is some versions behind
       - nkeys>=0.2.1,<0.3   # conda-forge has none
       - pdoc>=15
