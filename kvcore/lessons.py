@@ -11,7 +11,8 @@ from itertools import count
 from pathlib import Path
 
 COURSE = Path(__file__).resolve().parents[1] / "course"  # in a checkout and in site-packages
-GLOSSARY = "glossary.yml"
+GLOSSARY = "glossary.md"
+START_PAGE = "index.ipynb"
 MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when it was copied
 
 
@@ -91,7 +92,7 @@ def _list_learner_files(course: Path) -> list[Path]:
         for path in sorted(course.glob("examples/fleet/**/*"))
         if path.is_file() and path.parent.name != "__pycache__"
     ]
-    return [*notebooks(course), *course.glob(GLOSSARY), *fleet_example]
+    return [*notebooks(course), *course.glob(START_PAGE), *course.glob(GLOSSARY), *fleet_example]
 
 
 def _read_manifest(folder: Path) -> dict[str, str]:

@@ -8,7 +8,14 @@ from typing import Annotated, NoReturn
 
 import typer
 
-from kvcore.lessons import COURSE, UnknownLessonError, copy_lessons, find_lesson, reset_lesson
+from kvcore.lessons import (
+    COURSE,
+    START_PAGE,
+    UnknownLessonError,
+    copy_lessons,
+    find_lesson,
+    reset_lesson,
+)
 
 _DEFAULT_FOLDER = "~/kvcore-course"
 _REQUIRED_MODULES = (
@@ -55,7 +62,7 @@ def open_lab(
     else:
         _require_course_extra()
         _prepare_folder(folder)
-        _start_jupyterlab(folder.resolve() / _find_lesson("00").name, options)
+        _start_jupyterlab(folder.resolve() / START_PAGE, options)
 
 
 def _fail(message: str) -> NoReturn:

@@ -11,7 +11,7 @@ from kvcore.cluster.notebook import SHELL, running_ipython
 from kvcore.lab.client_calls import describe, record, wire_diagram
 from kvcore.lab.cluster_diagrams import bucket_log, group_servers, server_cards
 from kvcore.lab.cluster_player.player import player
-from kvcore.lab.exercise import check, hint, progress, progress_frame, reveal, show_trace, use
+from kvcore.lab.exercise import check, hint, reveal, show_trace, use
 from kvcore.lab.group_diagrams import (
     group_logs,
     group_pointers,
@@ -24,6 +24,7 @@ from kvcore.lab.long_cells import LongCells
 from kvcore.lab.nats_comparison import expectations, expected
 from kvcore.lab.predictions import outcome, predict
 from kvcore.lab.preflight_check import preflight
+from kvcore.lab.progress_report import progress, progress_frame
 from kvcore.lab.source import show_source
 from kvcore.lab.stored_outputs import use_stored_outputs
 from kvcore.lab.sweeps import sweep

@@ -1,4 +1,4 @@
-"""Declare exercises, check answers, and show hints, solutions and progress.
+"""Declare exercises, check answers, and show hints and solutions.
 
 Checks live outside the notebooks so that they don't give answers away. Each one tests the behavior
 of the learner's code in separate clusters. For example, in
@@ -27,9 +27,8 @@ answered with a dict, see `quiz.py`; for async answers, `simulated_check.py`.
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import Literal, TypeAlias
 
-from kvcore.frames import build_frame
 from kvcore.lab import progress_file, sandbox, stubs
 from kvcore.lab.answers import right_answers
 from kvcore.lab.exercise_modules import import_exercise
@@ -44,9 +43,6 @@ from kvcore.lab.feedback import (
     unknown,
 )
 from kvcore.structs import FrozenStruct
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 ExerciseKind: TypeAlias = Literal["code", "prediction", "classification", "config"]
 Check: TypeAlias = Callable[..., Verdict]
@@ -320,74 +316,3 @@ def use(exercise_id: str, *answers: object) -> object:
         return task.learner(answers)
     print_message(f"{names}: the reference ({task.id}: {result.status.lower()})")
     return task.learner(right_answers(task.id)[0].ordered(task.names))
-
-
-def progress(lesson: str = "") -> None:
-    """Print the status of every attempted exercise, or of all exercises in one lesson.
-
-    The output has no timestamps, so it is reproducible.
-
-    Example:
-        >>> progress("02")
-    """
-    saved = progress_file.all_exercises()
-    scores = [
-        f"{name:<9} {progress_file.score(name)}"
-        for name in progress_file.scores()
-        if name.startswith(lesson)
-    ]
-    print_message("\n".join([*progress_table(saved, _select_ids(saved, lesson)), *scores]))
-
-
-class _ProgressRow(FrozenStruct):
-    lesson: str
-    exercise: str
-    passed: bool
-    attempts: int
-    hints: int
-
-
-def progress_frame(lesson: str = "") -> "pd.DataFrame":
-    """Return the exercises that `progress` lists, one per row.
-
-    Returns:
-        Columns `lesson`, `exercise` (str), `passed` (bool), `attempts` and `hints` (int, 0 to 3).
-
-    Example:
-        >>> progress_frame().groupby("lesson").passed.mean()
-    """
-    saved, rows = progress_file.all_exercises(), []
-    for name in _select_ids(saved, lesson):
-        state = saved.get(name, progress_file.ExerciseProgress())
-        rows.append(_ProgressRow(name[:2], name, bool(state.passed), state.attempts, state.hint))
-    return build_frame(_ProgressRow, rows)
-
-
-def _select_ids(attempted: Iterable[str], lesson: str) -> list[str]:
-    return sorted(
-        {name for name in attempted if name.startswith(lesson)} | set(_list_lesson_ids(lesson))
-    )
-
-
-def _list_lesson_ids(lesson: str) -> Iterator[str]:
-    for letter in "abcdef" if lesson else "":
-        try:
-            yield get(f"{lesson}{letter}").id
-        except LookupError:
-            return
-
-
-def progress_table(
-    saved: Mapping[str, progress_file.ExerciseProgress], ids: Iterable[str]
-) -> list[str]:
-    """Return the lines of the progress table: a header, one row per ID, and a total."""
-    lines = ["exercise  state      tries  hint"]
-    passed = total = 0
-    for key in ids:
-        entry = saved.get(key, progress_file.ExerciseProgress())
-        state = "✓ passed" if entry.passed else "… tried" if entry.attempts else "○ open"
-        hint = f"{entry.hint} of 3" if entry.hint else "-"
-        lines.append(f"{key:<9} {state:<10} {entry.attempts:>5}  {hint}")
-        passed += bool(entry.passed)
-        total += 1
-    return [*lines, f"{passed} of {total} passed"]

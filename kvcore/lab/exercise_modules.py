@@ -31,6 +31,16 @@ def import_experiments(lesson: str) -> ModuleType | None:
     return _import_matching(lesson, "experiments.py") if re.fullmatch(_LESSON_ID, lesson) else None
 
 
+def list_exercise_ids() -> list[str]:
+    """Return the IDs of all exercises in course order, without importing them."""
+    return sorted(
+        path.parent.name.partition("_")[0].removeprefix("lesson").replace("build", "b")
+        + path.name[0]
+        for root in _import_package().__path__
+        for path in Path(root).glob("*_*/[a-z]_*.py")
+    )
+
+
 def _import_package() -> ModuleType:
     try:
         return importlib.import_module(_PACKAGE)

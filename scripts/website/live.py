@@ -14,8 +14,10 @@ from scripts.website import packages
 
 _KERNEL = "@jupyterlite/pyodide-kernel-extension:kernel"
 _OVERRIDES = {
-    # A reload must not lose an answer.
-    "@jupyterlab/docmanager-extension:plugin": {"autosaveInterval": 5},
+    "@jupyterlab/docmanager-extension:plugin": {
+        "autosaveInterval": 5,  # a reload must not lose an answer
+        "defaultViewers": {"markdown": "Markdown Preview"},
+    },
     # Follow the system's light or dark theme.
     "@jupyterlab/apputils-extension:themes": {"adaptive-theme": True},
 }

@@ -10,7 +10,6 @@ from typing import Any
 
 import jinja2
 import nbformat
-import yaml
 from nbconvert import HTMLExporter
 from nbconvert.filters import markdown2html
 
@@ -31,7 +30,7 @@ _TEMPLATES = jinja2.Environment(
 _RUN = "live/lab/index.html?path=work/{0}.ipynb&workspace={0}"
 _TEMPLATES.globals["run"] = _RUN.format
 _ROW = re.compile(r"^\| \[.+\]\(course/(?P<name>\w+)\.ipynb\) \| (?P<topics>.+) \|$", re.MULTILINE)
-_LINK = re.compile(r'href="(\w+)\.(ipynb|yml)"')  # of one lesson to another, or to the glossary
+_LINK = re.compile(r'href="(\w+)\.(?:ipynb|md)\b')  # of one lesson to another, or to the glossary
 _SAVE = "[*Out.values()][-1].save({path!r}, {title!r})"
 _SAVE_LAST = "from kvcore.lab import player; player(cluster).save({path!r}, {title!r})"
 
@@ -48,14 +47,10 @@ def build(folder: Path, prefetch: list[str], played: list[str] | None = None) ->
     )
     _write_home_page(folder, course.lessons(), prefetch)
     _write_glossary(folder)
-    for index, lesson in enumerate(lessons):
+    for lesson in lessons:
         is_played = played is None or course.number(lesson) in played
         players = record_players(lesson, folder / "lessons/players") if is_played else {}
-        neighbors = {
-            "before": lessons[index - 1] if index else None,
-            "after": lessons[index + 1] if index + 1 < len(lessons) else None,
-        }
-        _write_lesson(folder, lesson, players, neighbors)
+        _write_lesson(folder, lesson, players)
 
 
 def title(lesson: Path) -> str:
@@ -89,9 +84,7 @@ def _build_save_cell(code: str, path: Path) -> Any:
     return nbformat.v4.new_code_cell(code.format(path=str(path), title="What happened here"))
 
 
-def _write_lesson(
-    folder: Path, lesson: Path, players: dict[str, str], neighbors: dict[str, Path | None]
-) -> None:
+def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
     exporter = HTMLExporter(template_name="basic", exclude_input_prompt=True)
     exporter.exclude_output_prompt = exporter.exclude_anchor_links = True
     notebook = nbformat.read(lesson, as_version=4)
@@ -100,7 +93,7 @@ def _write_lesson(
         if cell.id in players:
             cell.outputs = []
         single_cell = nbformat.v4.new_notebook(cells=[cell], metadata=notebook.metadata)
-        body = _LINK.sub(r'href="\1.html"', exporter.from_notebook_node(single_cell)[0])
+        body = _link_to_pages(exporter.from_notebook_node(single_cell)[0])
         cells.append({"body": body, "player": players.get(cell.id)})
     _write(
         folder / "lessons" / f"{lesson.stem}.html",
@@ -111,10 +104,6 @@ def _write_lesson(
         names_article=course.number(lesson) != "00"
         and any("the article" in cell.source for cell in notebook.cells),
         last_player=players.get(""),
-        **{
-            name: neighbor and (neighbor.stem, title(neighbor))
-            for name, neighbor in neighbors.items()
-        },
     )
 
 
@@ -139,8 +128,13 @@ def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> 
 
 
 def _write_glossary(folder: Path) -> None:
-    terms = yaml.safe_load((course.COURSE / course.GLOSSARY).read_text())
-    _write(folder / "lessons/glossary.html", "glossary.html", terms=terms)
+    body = markdown2html((course.COURSE / course.GLOSSARY).read_text())
+    _write(folder / "lessons/glossary.html", "glossary.html", body=_link_to_pages(body))
+
+
+def _link_to_pages(html: str) -> str:
+    html = html.replace(f'href="{course.START_PAGE}', 'href="../index.html')
+    return _LINK.sub(r'href="\1.html', html)
 
 
 def _write(path: Path, template: str, **values: object) -> None:

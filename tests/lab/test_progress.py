@@ -4,8 +4,7 @@ import json
 import pytest
 
 from kvcore.lab import check, hint, progress, progress_file, progress_frame
-from kvcore.lab.exercise import progress_table
-from kvcore.lessons import MANIFEST
+from kvcore.lessons import MANIFEST, lessons, number
 
 
 @pytest.fixture
@@ -130,23 +129,33 @@ def test_progress_lists_what_was_tried(file, capsys, sample_course):
     check("90b", lambda number: 0, lambda number: 0)
     hint("90b")
     capsys.readouterr()
-    progress()
-    assert capsys.readouterr().out.splitlines() == [
-        "exercise  state      tries  hint",
-        "90a       ✓ passed       1  -",
-        "90b       … tried        1  2 of 3",
-        "1 of 2 passed",
+    progress("90")
+    assert capsys.readouterr().out.splitlines()[1:5] == [
+        "Exercise  Status    Attempts  Hints",
+        "90a       ✓ passed  1         0",
+        "90b       … tried   1         2",
+        "90c       ○ open    0         0",
     ]
 
 
-def test_an_untouched_exercise_is_open():
-    assert progress_table({}, ["01a"])[1] == "01a       ○ open         0  -"
+@pytest.mark.parametrize(("is_passed", "suggested"), [(False, "06d"), (True, "07a")])
+def test_course_progress_continues_from_the_furthest_attempt(file, capsys, is_passed, suggested):
+    progress_file.add_attempt("06d", passed=is_passed)
+    progress()
+    assert f"Next: exercise {suggested}" in capsys.readouterr().out
 
 
-def test_progress_converts_to_a_frame(file):
-    assert progress_frame().empty
+@pytest.mark.parametrize("lesson", ["99", "0", 2])
+def test_progress_rejects_an_unknown_lesson(file, lesson):
+    with pytest.raises(LookupError, match="no lesson"):
+        progress(lesson)
+
+
+def test_progress_frame_includes_unattempted_exercises(file):
     progress_file.add_attempt("02a", passed=True)
     progress_file.save_hint("02a", 2)
-    assert progress_frame().to_dict("records") == [
+    frame = progress_frame()
+    assert list(frame.lesson.unique()) == [number(path) for path in lessons()]
+    assert frame[frame.attempts > 0].to_dict("records") == [
         {"lesson": "02", "exercise": "02a", "passed": True, "attempts": 1, "hints": 2}
     ]

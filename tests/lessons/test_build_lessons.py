@@ -38,7 +38,7 @@ def test_score_resumes_and_resets_for_changed_class(capsys):
     assert again.seed == 4
     progress("b5")
     said = capsys.readouterr().out
-    assert "b5        3 of 1,000 runs survived; it fails in run 4" in said
+    assert "b5: 3 of 1,000 runs survived; it fails in run 4" in said
     assert progress_file.score("b5").best == 3
 
 

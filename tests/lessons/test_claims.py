@@ -5,7 +5,8 @@ import copy
 import pytest
 import yaml
 
-from tests.lessons.test_structure import COURSE, LESSONS, cells
+from kvcore.lessons import COURSE
+from tests.lessons.test_structure import LESSONS, cells
 
 CLAIMS = yaml.safe_load((COURSE / "claims.yml").read_text(encoding="utf-8"))
 

@@ -5,9 +5,9 @@ import re
 import nbformat
 import pytest
 
-from kvcore.lessons import number
+from kvcore.lessons import COURSE, number
 from tests.lessons.test_reruns import problems
-from tests.lessons.test_structure import COURSE, LESSONS, NOTEBOOKS, cells
+from tests.lessons.test_structure import LESSONS, NOTEBOOKS, cells
 from tests.support import grading
 from tests.support.notebook import run
 

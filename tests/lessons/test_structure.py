@@ -7,15 +7,13 @@ from pathlib import Path
 
 import nbformat
 import pytest
-import yaml
 
-from kvcore.lessons import COURSE, lessons, notebooks, number
+from kvcore.lessons import lessons, notebooks, number
 
 ROOT = Path(__file__).parents[2]
 NOTEBOOKS = notebooks()
 BUILDING = [path for path in NOTEBOOKS if path.name.startswith("build_")]
 LESSONS = [path for path in lessons() if path not in BUILDING]
-GLOSSARY = yaml.safe_load((COURSE / "glossary.yml").read_text())
 MAX_NOTEBOOK_BYTES = 500_000
 MAX_OUTPUT_BYTES = 100_000
 TRACES = re.compile(r" object at 0x|/home/\w|/ro{2}t/|/tmp/\w|token=")
@@ -112,8 +110,3 @@ def test_diagrams_have_alt_text_and_table(path):
         for output in cell.outputs:
             if "image/png" in output.get("data", {}):
                 assert output.metadata.get("image/png", {}).get("alt"), "end with show_plot(alt)"
-
-
-def test_glossary_entries_have_required_fields():
-    for term, entry in GLOSSARY.items():
-        assert set(entry) == {"means", "lesson", "confused_with"}, term

@@ -40,7 +40,7 @@ def test_opens_the_learners_folder_and_passes_options_on(launch, tmp_path, argum
 
 def test_edit_opens_the_original(launch):
     assert app(["lab", "--edit", "0"]) == 0
-    assert f"--LabApp.default_url=/lab/tree/{FIRST_LESSON}" in launch.command
+    assert "--LabApp.default_url=/lab/tree/index.ipynb" in launch.command
     assert f"--ServerApp.root_dir={COURSE}" in launch.command
 
 

@@ -1,0 +1,41 @@
+"""A learner moves between the start page, the lessons and the glossary in JupyterLab."""
+
+import pytest
+
+from kvcore.lessons import START_PAGE
+from tests.support.wait import PAGE_S
+
+pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
+
+
+def follow_link(lab, name, path):
+    lab.page.get_by_role("link", name=name).first.press("Enter")
+    lab.page.wait_for_function(
+        "path => window.jupyterapp.shell.currentWidget.context?.path === path", arg=path
+    )
+
+
+def test_links_lead_from_progress_to_lessons_and_a_glossary_entry(lab, screenshots):
+    from playwright.sync_api import expect
+
+    lab.open(START_PAGE)
+    lab.page.screenshot(path=screenshots / "start-page.png")
+    lab.run("from kvcore.lab import progress_file\nprogress_file.add_attempt('07b', passed=True)")
+    lab.run_again("from kvcore.lab import progress\n")
+    row = lab.page.get_by_role("row", name="07_log_replication_and_commit")
+    expect(row.get_by_role("cell").nth(1)).to_contain_text("07b", timeout=1000 * PAGE_S)
+    row.scroll_into_view_if_needed()
+    lab.page.screenshot(path=screenshots / "start-page-progress.png")
+
+    opened = ["07_log_replication_and_commit.ipynb", "08_partitions.ipynb"]
+    follow_link(lab, "07_log_replication_and_commit", opened[0])
+    follow_link(lab, "Next: ", opened[1])
+    follow_link(lab, "CAP theorem", "glossary.md")
+    entry = lab.page.get_by_role("heading", name="CAP theorem")
+    expect(entry).to_be_in_viewport(timeout=1000 * PAGE_S)
+    lab.page.screenshot(path=screenshots / "glossary.png")
+
+    lab.js("lesson.dispose();")
+    for name in [*opened, START_PAGE]:
+        lab.open(name)
+        lab.close()
