@@ -92,6 +92,7 @@ def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
     for cell in notebook.cells:
         if cell.id in players:
             cell.outputs = []
+        exporter.exclude_input = cell.metadata.get("jupyter", {}).get("source_hidden", False)
         single_cell = nbformat.v4.new_notebook(cells=[cell], metadata=notebook.metadata)
         body = _link_to_pages(exporter.from_notebook_node(single_cell)[0])
         cells.append({"body": body, "player": players.get(cell.id)})
