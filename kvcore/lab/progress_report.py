@@ -113,7 +113,7 @@ def _link_lesson(lesson: str) -> str:
     """Return a Markdown link to the learner's copy of a lesson, or its number if there is none."""
     for path in lessons.lessons(progress_file.NOTEBOOK_FOLDER):
         if lessons.number(path) == lesson and path.suffixes == [".ipynb"]:  # not a backup
-            return f"[`{path.stem}`]({path.name})"
+            return f"[{path.stem}]({path.name})"
     return f"lesson {lesson}"
 
 

@@ -155,7 +155,8 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     served.write_text(served.read_text().replace("survives a crash", "survives an update"))
     lab = open_lesson(page, address)
     assert "get_server_info(nc): return 'n1'" in lab.text()
-    assert "00a       ✓ passed" in lab.run("from kvcore.lab import progress\nprogress('00')")
+    lab.run("from kvcore.lab import progress\nprogress('00')")
+    page.get_by_role("row", name="00a ✓ passed").last.wait_for(state="attached")
 
 
 @pytest.mark.parametrize(

@@ -130,11 +130,10 @@ def test_progress_lists_what_was_tried(file, capsys, sample_course):
     hint("90b")
     capsys.readouterr()
     progress("90")
-    assert capsys.readouterr().out.splitlines()[1:5] == [
+    assert capsys.readouterr().out.splitlines()[1:] == [
         "Exercise  Status    Attempts  Hints",
         "90a       ✓ passed  1         0",
         "90b       … tried   1         2",
-        "90c       ○ open    0         0",
     ]
 
 

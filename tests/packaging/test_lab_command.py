@@ -34,13 +34,14 @@ def launch(tmp_path, monkeypatch):
 def test_opens_the_learners_folder_and_passes_options_on(launch, tmp_path, arguments, folder):
     assert app(["lab", *arguments, "--port", "9999"]) == 0
     assert (tmp_path / folder / FIRST_LESSON).exists()
+    assert "--LabApp.default_url=/lab/tree/index.ipynb" in launch.command
     assert f"--ServerApp.root_dir={tmp_path / folder}" in launch.command
     assert launch.command[-2:] == ["--port", "9999"]
 
 
 def test_edit_opens_the_original(launch):
     assert app(["lab", "--edit", "0"]) == 0
-    assert "--LabApp.default_url=/lab/tree/index.ipynb" in launch.command
+    assert f"--LabApp.default_url=/lab/tree/{FIRST_LESSON}" in launch.command
     assert f"--ServerApp.root_dir={COURSE}" in launch.command
 
 
