@@ -26,6 +26,7 @@ dependencies:
   - matplotlib>=3.9
   - nbval=0.11.*
   - pandas>=3,<4
+  - pygments>=2.17
   - pytest>=8.3
   - tqdm>=4.66
   # the tests

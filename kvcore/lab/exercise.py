@@ -29,7 +29,8 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Literal, TypeAlias
 
-from kvcore.lab import progress_file, sandbox, stubs
+from kvcore.cluster.notebook import running_ipython
+from kvcore.lab import panels, progress_file, sandbox, stubs
 from kvcore.lab.answers import right_answers
 from kvcore.lab.exercise_modules import import_exercise
 from kvcore.lab.feedback import (
@@ -40,9 +41,11 @@ from kvcore.lab.feedback import (
     not_attempted,
     not_yet,
     print_message,
+    show_verdict,
     unknown,
 )
 from kvcore.structs import FrozenStruct
+from kvcore.viz.figure import show
 
 ExerciseKind: TypeAlias = Literal["code", "prediction", "classification", "config"]
 Check: TypeAlias = Callable[..., Verdict]
@@ -203,7 +206,7 @@ def _to_verdict(
 
 def _build_result(task: Exercise, verdict: Verdict) -> CheckResult:
     if verdict.status in (VerdictStatus.PASS, VerdictStatus.UNKNOWN):
-        return CheckResult(task.id, verdict, "", "")
+        return CheckResult(task.id, verdict, "", "", task.names)
     return CheckResult(task.id, verdict, *task.hint(verdict.hint), task.names)
 
 
@@ -214,7 +217,7 @@ def check(
     seeds: int | None = None,
     timeout_factor: float = 1.0,
 ) -> CheckResult:
-    """Check answers to an exercise, print the verdict, and return a result that is true on PASS.
+    """Check answers to an exercise, show the verdict, and return a result that is true on PASS.
 
     Args:
         exercise_id: The exercise, such as "02a".
@@ -242,14 +245,26 @@ def check(
             progress_file.add_attempt(exercise_id, passed=bool(result))
     if result.hint_text:
         progress_file.save_hint(exercise_id, 1)
-    print_message(result.text)
+    show_verdict(result)
+    _show_diagram(result.verdict, answers, timeout_factor)
     if not result and os.environ.get("KVCOURSE_STRICT") == "1":
         raise NotPassed(result.text)
     return result
 
 
+def _show_diagram(verdict: Verdict, answers: tuple[object, ...], timeout_factor: float) -> None:
+    if verdict.diagram is None or running_ipython() is None:
+        return
+    # Drawing handles the learner's values and may rerun their code, so it can fail or hang too.
+    outcome = sandbox.run(verdict.diagram, answers, timeout_factor=timeout_factor)
+    if isinstance(outcome, sandbox.Failure):
+        print_message(f"This run could not be drawn: {outcome}")
+    else:
+        show(outcome.value)
+
+
 def hint(exercise_id: str) -> None:
-    """Print an exercise's hints: levels 1 and 2 on the first call, and all three after that.
+    """Show an exercise's hints: levels 1 and 2 on the first call, and all three after that.
 
     Example:
         >>> hint("02a")
@@ -257,25 +272,29 @@ def hint(exercise_id: str) -> None:
     task = get(exercise_id)
     level = min(max(progress_file.exercise(exercise_id).hint, 1) + 1, LEVELS_COUNT)
     progress_file.save_hint(exercise_id, level)
-    for number, text in enumerate(task.hints[:level], start=1):
-        print_message(f"  hint {number} of {LEVELS_COUNT}  {text}")
+    hints = [(f"{index + 1} of {LEVELS_COUNT}", task.hints[index]) for index in range(level)]
+    text = "\n".join(f"  hint {label}  {advice}" for label, advice in hints)
+    panels.show_panel(
+        f"Hints for {task.id}", panels.render_fields(hints), text=text, color="leader"
+    )
 
 
 def show_trace(exercise_id: str) -> None:
-    """Print the steps of the case on which the exercise's last `check` failed.
+    """Show the steps of the case on which the exercise's last `check` failed.
 
     Example:
         >>> show_trace("02a")
     """
     result = _last_results.get(exercise_id)
     if result is None:
-        print_message(f'no trace: run check("{exercise_id}", …) first')
+        text = f'no trace: run check("{exercise_id}", …) first'
     else:
-        print_message("\n".join(result.verdict.trace) or "no trace: there were no steps to show")
+        text = "\n".join(result.verdict.trace) or "no trace: there were no steps to show"
+    panels.show_panel(f"Trace of {exercise_id}", panels.render_preformatted(text), text=text)
 
 
 def reveal(exercise_id: str) -> None:
-    """Print an exercise's reference solutions, once you have passed or made three attempts.
+    """Show an exercise's reference solutions, once you have passed or made three attempts.
 
     Example:
         >>> reveal("02a")
@@ -285,15 +304,15 @@ def reveal(exercise_id: str) -> None:
     remaining = progress_file.TRIES_COUNT - state.attempts
     if not state.passed and remaining > 0:
         tries = "one more try" if remaining == 1 else f"{remaining} more tries"
-        print_message(
-            f"{task.id}: solutions unlock after a pass or {tries}. See hint({task.id!r})."
-        )
+        text = f'Solutions unlock after a pass or {tries}. See hint("{task.id}").'
+        panels.show_panel(f"Solutions for {task.id}", panels.render_prose(text), text=text)
         return
     for answer in right_answers(task.id):
-        print_message(f"── {task.id}: {answer.title} ──")
-        print_message(answer.source.rstrip())
+        title, code = f"{task.id}: {answer.title}", answer.source.rstrip()
+        panels.show_panel(title, panels.render_python(code), text=f"── {title} ──\n{code}")
     if task.compare:
-        print_message(f"── compare approaches: {task.compare} ──")
+        text = f"── compare approaches: {task.compare} ──"
+        panels.show_panel("Compare approaches", panels.render_prose(task.compare), text=text)
 
 
 def use(exercise_id: str, *answers: object) -> object:

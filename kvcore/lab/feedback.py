@@ -1,4 +1,4 @@
-"""Exercise verdicts and their printed form, which is at most six lines long.
+"""Exercise verdicts and how they are displayed.
 
 A rejection shows what was observed, what was required, the seed that reproduces it, how to see the
 trace, and one hint. The verdicts are PASS, NOT YET, NOT ATTEMPTED and UNKNOWN. UNKNOWN means that
@@ -15,20 +15,20 @@ A check function builds its `Verdict` with one of four functions:
 from collections.abc import Callable
 from enum import Enum
 
+from kvcore.lab.panels import render_fields, show_panel
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 
-LINES_COUNT = 6
-FACT_CHARACTERS = 160
+OBSERVED_CHARACTERS = 600  # learner code can return a value of any size
 
 
 class VerdictStatus(Enum):
-    """The four verdicts, each with its symbol."""
+    """The four verdicts, each with its symbol and color."""
 
-    PASS = ("PASS", "✓")
-    NOT_YET = ("NOT YET", "✗")
-    NOT_ATTEMPTED = ("NOT ATTEMPTED", "○")
-    UNKNOWN = ("UNKNOWN", "?")
+    PASS = ("PASS", "✓", "client")
+    NOT_YET = ("NOT YET", "✗", "lost")
+    NOT_ATTEMPTED = ("NOT ATTEMPTED", "○", "follower")
+    UNKNOWN = ("UNKNOWN", "?", "unknown")
 
     @property
     def text(self) -> str:
@@ -39,6 +39,11 @@ class VerdictStatus(Enum):
     def symbol(self) -> str:
         """The symbol printed before the verdict's name."""
         return self.value[1]
+
+    @property
+    def color(self) -> str:
+        """The name of the verdict's color in the palette."""
+        return self.value[2]
 
 
 class Verdict(FrozenStruct):
@@ -122,41 +127,46 @@ class CheckResult:
 
     @property
     def text(self) -> str:
-        """The verdict as printed, at most six lines long."""
-        return "\n".join(format_verdict(self))
+        """The verdict as plain text, at most six lines long."""
+        lines = (f"  {label:<10}{' '.join(text.split())}" for label, text in _list_fields(self))
+        return "\n".join([_format_heading(self), *lines])
 
     def __repr__(self) -> str:
         return f"<{self.id}: {self.status}{' ' + self.hint_id if self.hint_id else ''}>"
 
     def _ipython_display_(self) -> None:
-        """Suppress the cell output, because `check` has already printed the verdict."""
+        """Suppress the cell output, because `check` has already displayed the verdict."""
 
 
-def format_verdict(result: CheckResult) -> list[str]:
-    """Format a verdict as lines: heading, observed, required, seed, trace and hint."""
+def show_verdict(result: CheckResult) -> None:
+    """Display a verdict as a panel in the color of its status."""
+    body, color = render_fields(_list_fields(result)), result.verdict.status.color
+    show_panel(_format_heading(result), body, text=result.text, color=color)
+
+
+def _format_heading(result: CheckResult) -> str:
+    status, score = result.verdict.status, result.verdict.score
+    heading = f"{status.symbol} {status.text}  {result.id}"
+    return f"{heading}  ({score[0]} of {score[1]} parts passed)" if score else heading
+
+
+def _list_fields(result: CheckResult) -> list[tuple[str, str]]:
     verdict = result.verdict
-    lines = [f"{verdict.status.symbol} {verdict.status.text}  {result.id}"]
-    if verdict.status is VerdictStatus.PASS:
-        return [*lines, f"  tried     {clip(verdict.observed)}"] if verdict.observed else lines
-    label = {VerdictStatus.NOT_ATTEMPTED: "open", VerdictStatus.UNKNOWN: "try"}.get(
+    required_label = {VerdictStatus.NOT_ATTEMPTED: "open", VerdictStatus.UNKNOWN: "try"}.get(
         verdict.status, "required"
     )
-    lines += [f"  observed  {clip(verdict.observed)}"] if verdict.observed else []
-    lines += [f"  {label:<10}{clip(verdict.required)}"] if verdict.required else []
-    lines += [_format_seed_line(result)] if verdict.seed is not None else []
-    lines += [f'  trace     show_trace("{result.id}")'] if verdict.trace else []
-    lines += [f"  hint      {result.hint_text}  [{result.hint_id}]"] if result.hint_text else []
-    assert len(lines) <= LINES_COUNT
-    return lines
+    rerun = f'check("{result.id}", {", ".join(result.names)}, seed={verdict.seed})'
+    fields = {
+        "tried" if result else "observed": clip(verdict.observed),
+        required_label: verdict.required,
+        "seed": "" if verdict.seed is None else f"{verdict.seed}: {rerun} runs this case alone",
+        "trace": f'show_trace("{result.id}")' if verdict.trace else "",
+        "hint": result.hint_text,
+    }
+    return [(label, text) for label, text in fields.items() if text]
 
 
-def _format_seed_line(result: CheckResult) -> str:
-    seed = result.verdict.seed
-    names = ", ".join(result.names)
-    return f'  seed      {seed}: check("{result.id}", {names}, seed={seed}) runs this case alone'
-
-
-def clip(text: str, width: int = FACT_CHARACTERS) -> str:
+def clip(text: str, width: int = OBSERVED_CHARACTERS) -> str:
     """Collapse text to one line, and elide its middle if it exceeds `width` characters."""
     line = " ".join(text.split())
     if len(line) <= width:
@@ -165,7 +175,7 @@ def clip(text: str, width: int = FACT_CHARACTERS) -> str:
     return f"{line[:half]} … {line[-half:]}"
 
 
-def short_repr(value: object, width: int = 60) -> str:
+def short_repr(value: object, width: int = 200) -> str:
     """Return a one-line `repr` of at most `width` characters."""
     return clip(repr(value), width)
 

@@ -1,6 +1,6 @@
-"""Print source code in a notebook.
+"""Display source code in a notebook.
 
-Lessons print kvcore's code instead of copying it, so that it is never out of date. Line numbers are
+Lessons show kvcore's code instead of copying it, so that it is never out of date. Line numbers are
 omitted, because an unrelated edit would otherwise change a lesson's output.
 """
 
@@ -8,7 +8,7 @@ import inspect
 import textwrap
 from pathlib import Path
 
-from kvcore.lab.feedback import print_message
+from kvcore.lab.panels import render_python, show_panel
 
 _PACKAGE = Path(__file__).resolve().parents[1]
 
@@ -24,13 +24,15 @@ def format_source(item: object, *, docstring: bool = True) -> str:
 
 
 def show_source(item: object, *, docstring: bool = True) -> None:
-    """Print the file name and source code of a function, method, class or module.
+    """Display the file name and source code of a function, method, class or module.
 
     Example:
         >>> from kvcore.raft.rules import can_grant_vote
         >>> show_source(can_grant_vote, docstring=False)
     """
-    print_message(format_source(item, docstring=docstring))
+    text = format_source(item, docstring=docstring)
+    heading, _, code = text.partition("\n")
+    show_panel(heading.removeprefix("# "), render_python(code), text=text)
 
 
 def _format_path(target: object) -> str:

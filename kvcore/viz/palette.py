@@ -66,10 +66,20 @@ def _compute_luminance(color: str) -> float:
     return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2]
 
 
-def stylesheet() -> str:
-    """Return the CSS variables for both themes and the classes that diagrams use."""
+def format_color_variables() -> str:
+    """Return the CSS that defines each color as a variable, for both themes."""
     light = "".join(f"--kv-{token.name}:{token.light};" for token in TOKENS)
     dark = "".join(f"--kv-{token.name}:{token.dark};" for token in TOKENS)
+    return (
+        f".kv{{{light}}}"
+        f"@media (prefers-color-scheme:dark){{.kv{{{dark}}}}}"
+        f'body[data-jp-theme-light="true"] .kv{{{light}}}'
+        f'body[data-jp-theme-light="false"] .kv{{{dark}}}'
+    )
+
+
+def stylesheet() -> str:
+    """Return the CSS variables for both themes and the classes that diagrams use."""
     fills = "".join(
         f".kv .{token.name}{{fill:var(--kv-{token.name})}}"
         f".kv .{token.name}-edge{{stroke:var(--kv-{token.name});fill:none}}"
@@ -81,11 +91,7 @@ def stylesheet() -> str:
         if token.use == "text"
     )
     return (
-        f".kv{{{light}}}"
-        f"@media (prefers-color-scheme:dark){{.kv{{{dark}}}}}"
-        f'body[data-jp-theme-light="true"] .kv{{{light}}}'
-        f'body[data-jp-theme-light="false"] .kv{{{dark}}}'
-        f"{fills}"
+        f"{format_color_variables()}{fills}"
         f".kv text{{font:12px {_SANS};fill:var(--kv-ink)}}"
         f".kv text.small{{font-size:11px}}.kv text.bold{{font-weight:700}}"
         f".kv text.big{{font-size:15px;font-weight:700}}"

@@ -86,7 +86,7 @@ BUSY = "async def get_text(kv, key):\n    while True:\n        pass\n"
 def test_check_does_not_affect_notebook_cluster(kernel):
     before = kernel.run("cluster.now()").result
     reply = kernel.run(RIGHT + "check('91d', get_text)")
-    assert (reply.stdout, reply.result) == ("✓ PASS  91d\n  tried     8 simulations\n", "")
+    assert (reply.stdout, reply.result) == ("", "✓ PASS  91d\n  tried     8 simulations")
     assert (reply.error, reply.stderr) == ("", "")
     assert kernel.run("cluster.now()").result == before
     assert kernel.run("await kv.put('a', b'1')").error == ""
@@ -97,12 +97,12 @@ def test_check_does_not_affect_notebook_cluster(kernel):
 def test_infinite_loop_is_reported_and_cluster_stays_usable(kernel, text):
     reply = kernel.run(text + "check('91d', get_text)")
     assert reply.error == ""
-    assert reply.stdout.startswith("✗ NOT YET  91d\n")
-    assert re.search(r" line [23]\b", reply.stdout)
+    assert reply.result.startswith("✗ NOT YET  91d\n")
+    assert re.search(r" line [23]\b", reply.result)
     assert kernel.run("await kv.put('a', b'2')").error == ""
 
 
 @pytest.mark.slow
 def test_a_stub_in_a_cell_is_not_attempted(kernel):
     reply = kernel.run("async def get_text(kv, key):\n    'Read.'\n    ...\ncheck('91d', get_text)")
-    assert reply.stdout.startswith("○ NOT ATTEMPTED  91d\n  open      get_text\n")
+    assert reply.result.startswith("○ NOT ATTEMPTED  91d\n  open      get_text\n")

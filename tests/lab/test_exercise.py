@@ -60,7 +60,7 @@ def test_failure_report_format(capsys):
         "  required  2",
         '  seed      1: check("90a", double, seed=1) runs this case alone',
         '  trace     show_trace("90a")',
-        "  hint      That is the square.  [90a.squares]",
+        "  hint      That is the square.",
     ]
 
 
@@ -73,7 +73,7 @@ def test_an_untouched_stub_is_not_attempted_and_never_passes_or_raises(stub, cap
     assert capsys.readouterr().out.splitlines() == [
         "○ NOT ATTEMPTED  90a",
         "  open      double",
-        "  hint      Level one nudges.  [90a.1]",
+        "  hint      Level one nudges.",
     ]
     assert progress_file.exercise("90a").attempts == 0
 
@@ -272,7 +272,7 @@ def test_a_result_at_the_end_of_a_cell_displays_nothing_more():
 
 def test_long_values_are_truncated_to_one_line():
     assert short_repr(list(range(1000))).count("\n") == 0
-    assert len(short_repr("x" * 1000)) <= 62
+    assert len(short_repr("x" * 1000, 60)) <= 62
     assert clip("a\nb") == "a b"
 
 

@@ -6,7 +6,7 @@ import pytest
 from kvcore.lessons import number
 from tests.lessons.test_structure import NOTEBOOKS
 from tests.support import grading
-from tests.support.notebook import differences, run
+from tests.support.notebook import differences, join_outputs, run
 from tests.support.require import require_for
 
 each_lesson = pytest.mark.parametrize("lesson", NOTEBOOKS, ids=lambda p: p.stem)
@@ -33,6 +33,6 @@ def test_solved_lesson_passes_in_strict_mode(lesson, approach, tmp_path):
     assert [each for each in changed if ": yours" not in each] == []  # only `use` output differs
     assert len(changed) <= 1
     checks = [cell for cell in after.cells if "check(" in cell.source and "outputs" in cell]
-    said = "".join(each.get("text", "") for cell in checks for each in cell.outputs)
+    said = "".join(join_outputs(cell.outputs) for cell in checks)
     assert said.count("PASS") >= len(solved)
     assert "NOT YET" not in said

@@ -76,7 +76,7 @@ class Lab:
         )
 
     def finish(self) -> str:
-        """Wait for the started cell and return its printed output. Fail if it raised."""
+        """Wait for the started cell and return its prints and panels. Fail if it raised."""
         return self.js(
             """await window.lastRun;
             const {execution_count, outputs} = cells.at(-1);
@@ -84,7 +84,8 @@ class Lab:
             if (error) throw new Error(`the cell raised ${error.ename}: ${error.evalue}`);
             if (!execution_count) throw new Error('the cell did not run');
             await lesson.content.scrollToItem(cells.length - 1);  // render offscreen cells
-            return outputs.map(o => [o.text || ''].flat().join('')).join('');"""
+            const isPanel = o => String(o.data?.['text/html']).includes('kv-panel');
+            return outputs.flatMap(o => isPanel(o) ? o.data['text/plain'] : o.text).join('');"""
         )
 
     def run(self, code: str) -> str:

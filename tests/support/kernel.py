@@ -66,7 +66,7 @@ class Kernel:
             if kind == "stream":
                 setattr(reply, content["name"], getattr(reply, content["name"]) + content["text"])
             elif kind in ("execute_result", "display_data"):
-                reply.result = content["data"].get("text/plain", "")
+                reply.result += content["data"].get("text/plain", "")
             elif kind == "error":
                 reply.error, reply.message = content["ename"], content["evalue"]
                 reply.traceback = "\n".join(content["traceback"])

@@ -34,8 +34,13 @@ def text(cell: nbformat.NotebookNode) -> str:
     """Return a code cell's text output, or "" if the output depends on the learner."""
     if cell.cell_type != "code" or IGNORED_OUTPUT_TAGS & set(cell.metadata.get("tags", [])):
         return ""
+    return join_outputs(cell.outputs)
+
+
+def join_outputs(outputs: list[nbformat.NotebookNode]) -> str:
+    """Return the plain text of streams, errors and rich outputs."""
     parts = []
-    for output in cell.outputs:
+    for output in outputs:
         if output.output_type == "stream":
             parts.append(output.text)
         elif output.output_type == "error":

@@ -172,7 +172,7 @@ def _check_get(kv_get: Any, step: BucketStep, seed: int) -> Verdict | None:
             continue
         return not_yet(
             f"after {step.operation!r}: kv_get(stream, {key!r}) returned {short_repr(result)}",
-            f"{short_repr(expected)}, as kv.get returns",
+            f"{expected!r}, as kv.get returns",
             seed=seed,
             hint=_diagnose_get(result, step, key),
             trace=step.trace(),

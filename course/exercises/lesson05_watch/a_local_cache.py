@@ -230,7 +230,7 @@ def _check_cache(local_cache: Any, case: CacheCase, seed: int) -> Verdict | None
         if type(result) is not type(expected) or result != expected:
             return not_yet(
                 f"after {len(case.deliveries)} deliveries get({key!r}) returned {short_repr(result)}",
-                f"{short_repr(expected)}, as in the bucket ({case.scenario})",
+                f"{expected!r}, as in the bucket ({case.scenario})",
                 seed=seed,
                 hint=_diagnose(
                     result, expected, [e for e in case.deliveries if e and e.key == key], case

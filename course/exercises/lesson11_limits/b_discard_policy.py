@@ -211,7 +211,7 @@ def _report_mismatch(case: AdmissionCase, answer: object, seed: int, hint: str) 
         "wrong_return_type": "an error description or a list of revisions",
         "wrong_error_text": "one of the four error descriptions in the flowchart, or a list of revisions",
         "mutates_input": "`state` is unchanged",
-    }.get(hint, f"{short_repr(case.outcome)}, as on kvcore")
+    }.get(hint, f"{case.outcome!r}, as on kvcore")
     return not_yet(
         f"a write of {size} to {case.write.subject} with {limits}: admit returned {short_repr(answer)}",
         required,
@@ -222,7 +222,7 @@ def _report_mismatch(case: AdmissionCase, answer: object, seed: int, hint: str) 
             f"write: {case.write.subject}, {size}; it takes {size_of(case.write)}",
             f"state: {len(case.state)} messages, {sum(e.size for e in case.state)} bytes",
             *(f"  #{stored.revision} {stored.subject:<6} {stored.size}" for stored in case.state),
-            f"kvcore: {short_repr(case.outcome)}",
+            f"kvcore: {case.outcome!r}",
         ],
     )
 

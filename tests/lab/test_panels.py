@@ -1,0 +1,63 @@
+"""The HTML form of verdicts, hints and source code."""
+
+from xml.etree import ElementTree as ET
+
+import pytest
+
+from kvcore.lab import check, exercise, panels
+from kvcore.lab.feedback import CheckResult, not_yet, passed, show_verdict
+from kvcore.viz.logstrip import StripEntry, log_strip
+
+MARKUP = "<script>a & b</script> `<img src=x>` f('<i>')"
+
+
+def parse(html):
+    return ET.fromstring(f"<body>{html}</body>")
+
+
+@pytest.fixture
+def outputs(monkeypatch):
+    shown = []
+    monkeypatch.setattr("IPython.display.display", lambda data, **_: shown.append(data))
+    monkeypatch.setattr("IPython.get_ipython", object)
+    return shown
+
+
+def test_verdict_escapes_learner_text(outputs):
+    show_verdict(CheckResult("90a", not_yet(MARKUP, MARKUP), "90a.key", MARKUP))
+    page = parse(outputs[0]["text/html"])
+    assert not {"script", "img", "i"} & {element.tag for element in page.iter()}
+    assert [code.text for code in page.iter("code")] == ["<img src=x>", "f('<i>')"] * 3
+
+
+@pytest.mark.parametrize("form", ["text/html", "text/plain"])
+def test_verdict_has_score_and_whole_requirement_but_no_hint_id(outputs, form):
+    required = str(list(range(500)))
+    show_verdict(CheckResult("90a", not_yet("[]", required, score=(2, 5)), "90a.key", "Count."))
+    assert required in outputs[0][form]
+    assert "2 of 5" in outputs[0][form]
+    assert "90a.key" not in outputs[0][form]
+
+
+@pytest.mark.parametrize("render", [panels.render_python, panels.render_preformatted])
+def test_rendering_preserves_text(render):
+    source = f'def f(a):\n    return {{a < 1: "{MARKUP}"}}  # <b>'
+    assert "".join(parse(render(source)).itertext()) == source
+
+
+def check_with_diagram(monkeypatch, diagram):
+    result = CheckResult("90a", passed(diagram=diagram), "", "")
+    monkeypatch.setattr(exercise, "grade", lambda *_, **__: result)
+    return check("90a", abs, seed=1)
+
+
+def test_diagram_follows_verdict(outputs, monkeypatch, sample_course):
+    picture = log_strip([StripEntry(1, "a")])
+    check_with_diagram(monkeypatch, lambda: picture)
+    assert outputs[1:] == [picture]
+
+
+def test_verdict_survives_broken_diagram(outputs, monkeypatch, capsys, sample_course):
+    assert check_with_diagram(monkeypatch, lambda: 1 / 0)
+    assert len(outputs) == 1
+    assert "ZeroDivisionError" in capsys.readouterr().out
