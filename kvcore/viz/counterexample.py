@@ -25,7 +25,15 @@ def counterexample(
     """Draw a linearizability counterexample. Raises ValueError if the report has none."""
     if not verdict.counterexample:
         raise ValueError(f"a history that is {verdict.result} has no counterexample")
-    operations, illegal = verdict.counterexample, verdict.illegal
+    return draw_operations(
+        verdict.counterexample, title=title, reason=verdict.reason, illegal=verdict.illegal
+    )
+
+
+def draw_operations(
+    operations: Sequence[Operation], *, title: str, reason: str, illegal: Operation | None = None
+) -> Picture:
+    """Draw a nonempty history, with `reason` as an error below it and `illegal` highlighted."""
     clients = sorted({op.client for op in operations})
     names = [shortened(client, 100, "bold") for client in clients]
     left = _LEFT + max(width(name, "bold") for name in names) + 14
@@ -52,10 +60,10 @@ def counterexample(
         )
     canvas.text(WIDTH - _MARGIN, bottom + 10, "time →", "small follower", text_anchor="end")
     bottom += 16
-    for line in lines(f"✗ {verdict.reason}.", WIDTH - 2 * _MARGIN, "bold"):
+    for line in lines(f"✗ {reason}.", WIDTH - 2 * _MARGIN, "bold"):
         bottom += 16
         canvas.text(_LEFT, bottom, line, "bold lost")
-    description = f"{title}: {'; '.join(map(_describe_operation, operations))}. {verdict.reason}."
+    description = f"{title}: {'; '.join(map(_describe_operation, operations))}. {reason}."
     return Picture(
         canvas.render(bottom + 14, title, description),
         description,
@@ -119,6 +127,10 @@ def _format_request(operation: Operation) -> str:
 
 
 def _format_reply(operation: Operation) -> str:
+    if operation.result == "refused":
+        return "refused"
+    if operation.ended is None and not operation.revision:
+        return "no reply"
     if operation.kind == "get" and operation.value is None and not operation.revision:
         return "nothing"
     number = f"revision {operation.revision}" if operation.revision else ""

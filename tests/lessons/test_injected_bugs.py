@@ -1,21 +1,29 @@
 """Lesson 12's fault-injection runs pass on kvcore and detect every injected bug."""
 
+from collections import Counter
+
 import pytest
 
-from course.exercises.lesson12_testing.builds import BUILDS
+from course.exercises.lesson12_testing.builds import CHANGES, assign_changes, find_build
+from course.exercises.lesson12_testing.experiments import show_changes, split_by_get
 from course.exercises.lesson12_testing.fault_runs import run_with_faults
-from kvcore.verify.injected_bugs import no_bug
+from course.exercises.lesson12_testing.registers import is_linearizable
+from kvcore.lab import progress_file
+from kvcore.lab.answers import right_answers
+from kvcore.lab.exercise import grade
 from tests.support.seeds import seeds
 
 FAULTS = (None, "outage")  # what the lesson tells learners to try
-SEEDS_COUNT = 20
-BROKEN = [name for name, bug in BUILDS.items() if bug is not no_bug]
+SEEDS_COUNT = 10
+HARMLESS = [name for name, change in CHANGES.items() if not change.is_bug]
 
 
 @pytest.mark.parametrize("seed", seeds(0, slow=10, soak=200))
 @pytest.mark.parametrize("faults", FAULTS)
 def test_no_violations_under_faults(seed, faults):
-    assert run_with_faults(seed, faults).violations == []
+    run = run_with_faults(seed, faults)
+    assert run.violations == []
+    assert all(map(is_linearizable, split_by_get(run.history)))
 
 
 @pytest.mark.slow
@@ -24,9 +32,60 @@ def test_tolerates_connection_loss_while_client_closes():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("build", BROKEN)
-def test_a_loop_over_a_few_seeds_finds_each_broken_build(build):
-    runs = (
-        run_with_faults(seed, faults, build) for seed in range(SEEDS_COUNT) for faults in FAULTS
+@pytest.mark.parametrize(
+    ("change", "faults", "is_found"),
+    [
+        ("weak revision check", None, True),
+        ("misspelled header", None, True),
+        ("skipped fsync", None, False),
+        ("skipped fsync", "outage", True),
+    ],
+)
+def test_seed_search_needs_an_aimed_fault_for_one_bug(change, faults, is_found):
+    runs = (run_with_faults(seed, faults, find_build(change)) for seed in range(SEEDS_COUNT))
+    assert any(run.violations for run in runs) == is_found
+
+
+@pytest.mark.parametrize("seed", seeds(0, slow=1, soak=20))
+@pytest.mark.parametrize("change", HARMLESS)
+def test_harmless_build_behaves_like_kvcore(change, seed):
+    assert (
+        run_with_faults(seed, build=find_build(change)).digest() == run_with_faults(seed).digest()
     )
-    assert any(run.violations for run in runs)
+
+
+def load_solution(exercise_id):
+    return tuple(right_answers(exercise_id)[0].parts.values())
+
+
+@pytest.mark.parametrize("exercise_id", [pytest.param("12b", marks=pytest.mark.slow), "12c"])
+def test_solution_follows_the_student_id(exercise_id, monkeypatch):
+    monkeypatch.setenv("KVCOURSE_STUDENT", "ada")
+    answers = load_solution(exercise_id)
+    assert grade(exercise_id, answers, timeout_factor=20)
+    monkeypatch.setenv("KVCOURSE_STUDENT", "grace")
+    assert grade(exercise_id, answers, timeout_factor=20).status == "NOT YET"
+
+
+def test_few_students_share_their_correct_builds(monkeypatch):
+    counts = Counter()
+    for number in range(1000):
+        monkeypatch.setenv("KVCOURSE_STUDENT", f"s{number}")
+        counts[frozenset(map(find_build, HARMLESS))] += 1
+    assert max(counts.values()) < 150
+
+
+def test_student_id_ignores_case_and_whitespace(monkeypatch):
+    monkeypatch.setenv("KVCOURSE_STUDENT", "ada")
+    expected = assign_changes()
+    monkeypatch.setenv("KVCOURSE_STUDENT", " Ada ")
+    assert assign_changes() == expected
+
+
+@pytest.mark.parametrize("passed", [False, True])
+def test_changed_lines_unlock_with_a_pass(passed, monkeypatch, capsys):
+    state = progress_file.ExerciseProgress(passed=passed, attempts=1)
+    monkeypatch.setattr(progress_file, "exercise", lambda _: state)
+    show_changes()
+    output = capsys.readouterr().out
+    assert {change.new in output for change in CHANGES.values()} == {passed}

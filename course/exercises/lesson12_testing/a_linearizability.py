@@ -9,6 +9,7 @@ from itertools import combinations, pairwise, permutations
 from random import Random
 
 from course.exercises.lesson12_testing.registers import (
+    draw_misjudged,
     format_history,
     is_linearizable,
     parse_history,
@@ -145,6 +146,7 @@ def _compare_with_oracle(
         seed=seed,
         hint=hint,
         trace=lines,
+        diagram=lambda: draw_misjudged(operations, expected=expected),
     )
 
 

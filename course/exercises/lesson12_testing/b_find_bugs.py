@@ -5,9 +5,8 @@ only the build fails.
 """
 
 from collections.abc import Iterable, Mapping
-from functools import cache
 
-from course.exercises.lesson12_testing.builds import BUILDS
+from course.exercises.lesson12_testing.builds import BUILD_NAMES, find_build, get_change
 from course.exercises.lesson12_testing.fault_runs import (
     format_faults,
     is_valid_fault_text,
@@ -17,7 +16,6 @@ from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.sim.nemesis import Fault
-from kvcore.verify.injected_bugs import no_bug
 
 CORRECT = "correct"
 _FORMAT = 'a seed and faults, such as (3, "crash, pause"), or "correct"'
@@ -30,24 +28,24 @@ _FALSE_REPORT_POINTS = -2
     seeds=1,
     hints=(
         "Which guarantee could a build violate, and which fault would expose that?",
-        "Loop over seeds and print those with violations. If ten seeds find nothing, restrict the run to one kind of fault, so that it occurs more often.",
-        'for seed in range(20): for faults in (None, "outage", "crash, pause"): if run_with_faults(seed, faults, build="A").violations: print(seed, faults); break. Do it for each build. Two of the five are correct.',
+        "Loop over seeds and print those with violations. If ten seeds find nothing, ask which bug the other replicas could hide, and choose a fault that hits them too.",
+        'for seed in range(20): for faults in (None, "outage"): if run_with_faults(seed, faults, build="A").violations: print(seed, faults); break. Do it for each build. Two of the five are correct.',
     ),
     wrong={
         "run_shows_no_violation": "The check repeated your run and found no violation. A timeout is not a violation. Did you see one with this seed, these faults and this build?",
         "faults_beyond_guarantees": "Unmodified kvcore fails this run too. Can any store tolerate these faults?",
-        "misses_bug": 'Did any of your runs cut the power to all machines, or lose replies? `run_with_faults(seed, "outage", build=…)` injects only outages.',
+        "misses_bug": "More seeds may not help. Which bug stays hidden while machines fail one at a time, and which fault would expose it?",
         "invalid_fault_format": 'List fault kinds, such as "crash, pause", or pass run.faults, which includes the times.',
-        "no_faults_selected": "An empty string means no faults. Did you mean None, which allows all kinds?",
+        "no_faults_selected": "An empty string means no faults. Did you mean None, which selects the default kinds?",
     },
-    compare="Both report the same three builds. The first gives the seeds that a loop found. The second lists only the faults that matter, which makes debugging easier.",
+    compare="Both report the same three builds. The first gives the seeds that a loop found. The second lists only the faults that matter, which makes debugging easier. show_changes() prints the line that each build changed.",
 )
 def check(report: object, _seeds: Iterable[int]) -> Verdict:
     """Validate the format, reproduce each reported bug, then look for missed bugs."""
-    if not isinstance(report, Mapping) or set(report) != set(BUILDS):
+    if not isinstance(report, Mapping) or set(report) != set(BUILD_NAMES):
         return not_yet(
             f"report is {short_repr(report)}",
-            f"{', '.join(BUILDS)}: {_FORMAT}",
+            f"{', '.join(BUILD_NAMES)}: {_FORMAT}",
             hint="invalid_fault_format",
         )
     for name, finding in report.items():
@@ -63,9 +61,12 @@ def check(report: object, _seeds: Iterable[int]) -> Verdict:
             beyond_guarantees.append(name)
         else:
             proven.append(name)
-    cleared = sum(finding == CORRECT and BUILDS[name] is no_bug for name, finding in report.items())
+    cleared = sum(
+        finding == CORRECT and not get_change(name).is_bug for name, finding in report.items()
+    )
     points = len(proven) + cleared + _FALSE_REPORT_POINTS * len(refuted + beyond_guarantees)
-    summary = f"{points} of {len(BUILDS)} points; proven: {', '.join(proven) or 'none'}"
+    summary = f"{points} of {len(BUILD_NAMES)} points; proven: {', '.join(proven) or 'none'}"
+    score = max(points, 0), len(BUILD_NAMES)
     if refuted or beyond_guarantees:
         penalty = f"not proven, {_FALSE_REPORT_POINTS} points each: {', '.join(refuted + beyond_guarantees)}"
         has_no_faults = any(reported[name][1] == "" for name in refuted)
@@ -76,13 +77,20 @@ def check(report: object, _seeds: Iterable[int]) -> Verdict:
             if refuted
             else "faults_beyond_guarantees"
         )
-        return not_yet(f"{summary}; {penalty}", "a run that only this build fails", hint=hint)
-    if points < len(BUILDS):
+        return not_yet(
+            f"{summary}; {penalty}", "a run that only this build fails", hint=hint, score=score
+        )
+    if points < len(BUILD_NAMES):
         expected = "a reproduction for every buggy build"
         return not_yet(
-            f"{summary}; a build marked {CORRECT} has a bug", expected, hint="misses_bug"
+            f"{summary}; a build marked {CORRECT} has a bug",
+            expected,
+            hint="misses_bug",
+            score=score,
         )
-    return passed(f"{points} of {len(BUILDS)} points: {', '.join(proven)} proven, no false reports")
+    return passed(
+        f"{points} of {len(BUILD_NAMES)} points: {', '.join(proven)} proven, no false reports. Now run show_changes()"
+    )
 
 
 def _is_well_formed(finding: object) -> bool:
@@ -103,7 +111,6 @@ def _is_well_formed(finding: object) -> bool:
     )
 
 
-@cache
 def has_violation(seed: int, faults: str | None, build: str) -> bool:
     """Return whether the build violates a guarantee in this run."""
     return bool(run_with_faults(seed, faults, build).violations)
@@ -113,21 +120,24 @@ def has_violation(seed: int, faults: str | None, build: str) -> bool:
 
 report_from_seed_search = solution(
     {
-        "A": (2, None),
-        "B": "correct",
-        "C": (2, None),
-        "D": "correct",
-        "E": (0, "outage"),
+        find_build("weak revision check"): (2, None),
+        find_build("shorter condition"): "correct",
+        find_build("misspelled header"): (2, None),
+        find_build("longer window"): "correct",
+        find_build("skipped fsync"): (0, "outage"),
     }
 )
 
 report_with_minimal_faults = solution(
     {
-        "A": (0, ""),
-        "B": "correct",
-        "C": (1, "power-cut leader at 0.4 for 1.0, pause leader at 2.0 for 0.4"),
-        "D": "correct",
-        "E": (1, "outage any at 0.5 for 0.5 seed 3"),
+        find_build("weak revision check"): (0, ""),
+        find_build("shorter condition"): "correct",
+        find_build("misspelled header"): (
+            1,
+            "power-cut leader at 0.4 for 1.0, pause leader at 2.0 for 0.4",
+        ),
+        find_build("longer window"): "correct",
+        find_build("skipped fsync"): (1, "outage any at 0.5 for 0.5 seed 3"),
     }
 )
 
@@ -137,28 +147,33 @@ report_with_minimal_faults = solution(
 
 report_all_are_correct = wrong_answer(dict.fromkeys("ABCDE", "correct"), hint="misses_bug")
 report_misses_one_bug = wrong_answer(
-    report_with_minimal_faults | {"E": "correct"}, hint="misses_bug"
+    report_with_minimal_faults | {find_build("skipped fsync"): "correct"}, hint="misses_bug"
 )
 report_no_answer_is_a_bug = wrong_answer(
-    report_with_minimal_faults | {"B": (1, "isolate")}, hint="run_shows_no_violation"
+    report_with_minimal_faults | {find_build("shorter condition"): (1, "isolate")},
+    hint="run_shows_no_violation",
 )
 report_another_seed = wrong_answer(
-    report_with_minimal_faults | {"C": (1, "crash leader at 0.4 for 0.4")},
+    report_with_minimal_faults
+    | {find_build("misspelled header"): (1, "crash leader at 0.4 for 0.4")},
     hint="run_shows_no_violation",
 )
 report_no_fault_at_all = wrong_answer(
-    report_with_minimal_faults | {"C": (2, "")}, hint="no_faults_selected"
+    report_with_minimal_faults | {find_build("misspelled header"): (2, "")},
+    hint="no_faults_selected",
 )
 report_without_a_proof = wrong_answer(
-    report_with_minimal_faults | {"A": "broken"}, hint="invalid_fault_format"
+    report_with_minimal_faults | {find_build("weak revision check"): "broken"},
+    hint="invalid_fault_format",
 )
 report_in_words = wrong_answer(
-    report_with_minimal_faults | {"E": (3, "the power fails")}, hint="invalid_fault_format"
+    report_with_minimal_faults | {find_build("skipped fsync"): (3, "the power fails")},
+    hint="invalid_fault_format",
 )
 report_beyond_guarantees = wrong_answer(
     report_with_minimal_faults
     | {
-        "D": (
+        find_build("longer window"): (
             0,
             "new-disk any at 0.3 for 1 seed 1, new-disk any at 0.31 for 1 seed 2, new-disk any at 0.32 for 1 seed 4",
         )

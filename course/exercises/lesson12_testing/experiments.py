@@ -6,7 +6,9 @@ from textwrap import fill
 
 from msgspec.structs import replace
 
+from course.exercises.lesson12_testing.builds import CHANGES, assign_changes
 from course.exercises.lesson12_testing.fault_runs import BUCKET
+from kvcore.lab import progress_file
 from kvcore.lab.feedback import print_message
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.limits import MILLISECOND_NS, Nanos
@@ -75,6 +77,37 @@ def show_run(run: FaultRunResult) -> None:
         print_message(fill(text, _LINE_WIDTH, initial_indent="  ", subsequent_indent="      "))
     if not first:
         print_message("  no violation")
+
+
+def show_changes() -> None:
+    """Print the line that each build changed, once 12b is passed or was attempted three times."""
+    state = progress_file.exercise("12b")
+    if not state.passed and state.attempts < progress_file.TRIES_COUNT:
+        print_message("The changes unlock after you pass 12b or make three attempts.")
+        return
+    for build, name in assign_changes().items():
+        change = CHANGES[name]
+        effect = "a bug" if change.is_bug else "harmless"
+        print_message(f"Build {build}: {name} in {change.function.__qualname__} ({effect})")
+        print_message(f"{change.format_diff()}\n{fill(change.explanation, _LINE_WIDTH)}\n")
+
+
+def split_by_get(history: History) -> list[list[Operation]]:
+    """Return a short register history for each get that returned a written value.
+
+    It has the get, the write that it read, and the key's last three writes that were acked before
+    the get began. All writes become puts. Values are unique, so every such excerpt of a
+    linearizable history is linearizable.
+    """
+    excerpts = []
+    puts = [replace(op, kind="put") for op in history.operations if op.is_write]
+    for get in (op for op in history.operations if op.kind == "get" and op.result == "ok"):
+        same_key = [put for put in puts if put.key == get.key]
+        source = [put for put in same_key if put.value == get.value]
+        acked = [put for put in same_key if put.result == "ok" and (put.ended or 0) < get.began]
+        if source:
+            excerpts.append(sorted({*source, *acked[-3:], get}, key=lambda op: op.number))
+    return excerpts
 
 
 def draw_violation(run: FaultRunResult) -> Picture:

@@ -19,7 +19,7 @@ from typing import Any, TypeAlias, get_args
 from msgspec.structs import replace
 from nats.js.errors import NotFoundError
 
-from course.exercises.lesson12_testing.builds import BUILDS
+from course.exercises.lesson12_testing.builds import get_change
 from kvcore.cluster import BaseCluster
 from kvcore.limits import MICROSECOND_NS
 from kvcore.sim.nemesis import Fault, FaultName, read_faults
@@ -31,6 +31,14 @@ BUCKET = "b"
 KINDS: tuple[FaultName, ...] = ("crash", "power-cut", "outage", "pause", "isolate", "partition")
 Faults: TypeAlias = str | Sequence[Fault]
 
+# Outages are left out, so that one bug of exercise 12b needs a deliberately chosen fault.
+_DEFAULT_WEIGHTS: dict[FaultName, int] = {
+    "crash": 1,
+    "power-cut": 1,
+    "pause": 2,
+    "isolate": 1,
+    "partition": 1,
+}
 _WORKLOAD = WorkloadConfig(
     bucket=BUCKET, clients=3, watchers=0, keys=2, timeout=0.2, pause=0.1, has_ids=True
 )
@@ -51,15 +59,15 @@ def run_with_faults(
 ) -> FaultRunResult:
     """Simulate three servers, three clients and three faults, and check the history.
 
-    `faults` is a comma-separated list of fault kinds or an exact schedule. None allows all kinds.
+    `faults` is a comma-separated list of fault kinds or an exact schedule. None allows all
+    `KINDS` except outages.
 
     Raises:
-        ValueError: `faults` cannot be parsed.
-        KeyError: `build` is unknown.
+        ValueError: `faults` cannot be parsed, or `build` is unknown.
     """
-    config = replace(SHORT_RUN, rules=rules)
+    config = replace(SHORT_RUN, faults=_DEFAULT_WEIGHTS, rules=rules)
     if build != "kvcore":
-        config = replace(config, bug=BUILDS[build])
+        config = replace(config, bug=get_change(build).apply)
     if faults is not None:
         config = replace(config, **_parse_faults(faults))
     return fault_run(seed, config)

@@ -6,8 +6,13 @@ Timestamps are small, distinct integers.
 from collections.abc import Sequence
 from random import Random
 
+from msgspec.structs import replace
+
+from kvcore.sim.clock import to_timestamp
 from kvcore.sim.operations import History, Operation, OperationResult
 from kvcore.verify.linearizability import check_linearizability
+from kvcore.viz.counterexample import draw_operations
+from kvcore.viz.figure import Picture
 
 _OPERATIONS_COUNT = 5
 _UNANSWERED_SHARE = 0.25
@@ -49,6 +54,16 @@ def format_history(operations: Sequence[Operation]) -> list[str]:
         end = f"to {op.ended}" if op.ended is not None else "unknown"
         lines.append(f"{label} from {op.began} {end}{' refused' if op.result == 'refused' else ''}")
     return lines
+
+
+def draw_misjudged(operations: Sequence[Operation], *, expected: bool) -> Picture:
+    """Draw a history for which the learner's checker did not return `expected`."""
+    timed = [
+        replace(op, began=to_timestamp(op.began), ended=op.ended and to_timestamp(op.ended))
+        for op in operations
+    ]
+    title = f"this history is {'linearizable' if expected else 'not linearizable'}"
+    return draw_operations(timed, title=title, reason=f"check_register returned {not expected}")
 
 
 def is_linearizable(operations: Sequence[Operation]) -> bool:
