@@ -14,7 +14,7 @@ from kvcore.lab.exercise import grade
 from tests.support.seeds import seeds
 
 FAULTS = (None, "outage")  # what the lesson tells learners to try
-SEEDS_COUNT = 10
+SEEDS_COUNT = 20
 HARMLESS = [name for name, change in CHANGES.items() if not change.is_bug]
 
 

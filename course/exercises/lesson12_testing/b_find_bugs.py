@@ -28,7 +28,7 @@ _FALSE_REPORT_POINTS = -2
     seeds=1,
     hints=(
         "Which guarantee could a build violate, and which fault would expose that?",
-        "Loop over seeds and print those with violations. If ten seeds find nothing, ask which bug the other replicas could hide, and choose a fault that hits them too.",
+        "Loop over seeds and print those with violations. If twenty seeds find nothing, ask which bug the other replicas could hide, and choose a fault that hits them too.",
         'for seed in range(20): for faults in (None, "outage"): if run_with_faults(seed, faults, build="A").violations: print(seed, faults); break. Do it for each build. Two of the five are correct.',
     ),
     wrong={
@@ -120,9 +120,9 @@ def has_violation(seed: int, faults: str | None, build: str) -> bool:
 
 report_from_seed_search = solution(
     {
-        find_build("weak revision check"): (2, None),
+        find_build("weak revision check"): (0, None),
         find_build("shorter condition"): "correct",
-        find_build("misspelled header"): (2, None),
+        find_build("misspelled header"): (8, None),
         find_build("longer window"): "correct",
         find_build("skipped fsync"): (0, "outage"),
     }
