@@ -10,6 +10,7 @@ from course.exercises.lesson12_testing.builds import CHANGES, assign_changes
 from course.exercises.lesson12_testing.fault_runs import BUCKET
 from kvcore.lab import progress_file
 from kvcore.lab.feedback import print_message
+from kvcore.lab.panels import render_prose, render_python, show_panel
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcore.sim.nemesis import Fault
@@ -80,7 +81,7 @@ def show_run(run: FaultRunResult) -> None:
 
 
 def show_changes() -> None:
-    """Print the line that each build changed, once 12b is passed or was attempted three times."""
+    """Show the line that each build changed, once 12b is passed or was attempted three times."""
     state = progress_file.exercise("12b")
     if not state.passed and state.attempts < progress_file.TRIES_COUNT:
         print_message("The changes unlock after you pass 12b or make three attempts.")
@@ -88,8 +89,14 @@ def show_changes() -> None:
     for build, name in assign_changes().items():
         change = CHANGES[name]
         effect = "a bug" if change.is_bug else "harmless"
-        print_message(f"Build {build}: {name} in {change.function.__qualname__} ({effect})")
-        print_message(f"{change.format_diff()}\n{fill(change.explanation, _LINE_WIDTH)}\n")
+        title = f"Build {build}: {name} in {change.function.__qualname__} ({effect})"
+        diff = change.format_diff()
+        show_panel(
+            title,
+            render_prose(change.explanation) + render_python(diff),
+            text=f"{title}\n{change.explanation}\n{diff}",
+            color="lost" if change.is_bug else "follower",
+        )
 
 
 def split_by_get(history: History) -> list[list[Operation]]:
