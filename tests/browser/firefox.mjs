@@ -17,7 +17,8 @@ try {
     const { content, sessionContext } = shell.currentWidget;
     await sessionContext.ready;
     const cells = content.model.sharedModel.cells;
-    for (let at = 0; at < 9; at++) {
+    const last = cells.findIndex((cell) => cell.source.includes("outcome("));
+    for (let at = 0; at <= last; at++) {
       content.activeCellIndex = at;
       content.deselectAll();
       await commands.execute("notebook:run-cell");

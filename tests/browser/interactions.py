@@ -150,7 +150,7 @@ LESSONS = {
         (
             *_predictions("08", "cut", "heal", "read", "late"),
             _STEPS,
-            Controls(  # the partition of exercise 5: no put succeeds until it heals
+            Controls(  # the partition of experiment 5: no put succeeds until it heals
                 Click(
                     ("server n1", "+server n3", "partition n1 n3 from the others"),
                     "‖",

@@ -6,10 +6,9 @@ import nbformat
 import pytest
 
 from kvcore.lessons import COURSE, number
-from tests.lessons.test_reruns import problems
 from tests.lessons.test_structure import LESSONS, NOTEBOOKS, cells
 from tests.support import grading
-from tests.support.notebook import run
+from tests.support.sections import split_sections
 
 GUIDE = (COURSE / "INSTRUCTOR.md").read_text(encoding="utf-8")
 DEMONSTRATION = "demonstration"
@@ -58,25 +57,11 @@ def test_each_exercise_has_a_row_with_a_mistake_and_a_question(path):
         assert question, name
 
 
-def demonstration(path, wanted):
-    """Return the lesson with only its setup cells and the selected experiments."""
-    notebook = nbformat.read(path, as_version=4)
-    kept, heading = [], ""
-    for cell in notebook.cells:
-        for found in re.finditer(r"^## (?:Experiment (\d+)|Exercises)", cell.source, re.MULTILINE):
-            heading = found[1] or "exercises"
-        if not heading or heading in wanted:
-            kept.append(cell)
-    notebook.cells = kept
-    return notebook
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("path", LESSONS, ids=lambda p: p.stem)
-def test_demonstration_is_self_contained(path):
+def test_demonstration_names_sections_of_its_lesson(path):
+    """`test_sections.py` shows that each of them runs after the setup."""
     (row,) = [row for row in rows("Demonstrations") if row[0] == path.name[:2]]
-    wanted = re.findall(r"\d+", row[1])
-    notebook = run(demonstration(path, wanted))
-    assert problems(notebook) == []
-    printed = [cell for cell in notebook.cells if cell.get("outputs")]
-    assert len(printed) >= len(wanted)
+    wanted = {f"Experiment {each}" for each in re.findall(r"\d+", row[1])}
+    sections = split_sections(nbformat.read(path, as_version=4))
+    assert wanted
+    assert wanted <= {title.partition(":")[0] for title in sections}

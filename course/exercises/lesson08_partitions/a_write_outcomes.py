@@ -67,7 +67,7 @@ _quiz = questionnaire(
         "expects_minority_ack": "n1 and n2 are two of five. How many servers must store a write before it is acked?",
         "expects_error_across_partition": "An error is a reply. The partition silently drops the request to the leader, so which server would send one?",
         "overlooks_majority": "Bo is connected to the leader, which can reach n4 and n5. Is that a majority?",
-        "overlooks_forwarding": "n1 forwards the put to the last leader it knew. What happened to Ann's put in Experiment 3?",
+        "overlooks_forwarding": "n1 forwards the put to the last leader it knew. What happened to Ann's put in Experiment 2?",
         "expects_isolated_leader_ack": "n3 is isolated. How many servers can store the put?",
         "expects_instant_detection": "n3 was isolated only a moment ago. How could it already know that it has lost its quorum?",
         "overlooks_step_down": "What does a leader do after two seconds without a quorum? What does a server reply when a subject has no subscriber?",

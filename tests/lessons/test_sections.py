@@ -1,0 +1,116 @@
+"""After a kernel restart, the setup cells and then any one section or exercise run."""
+
+import builtins
+import re
+
+import pytest
+from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook
+
+from tests.lessons.test_reruns import problems
+from tests.lessons.test_structure import NOTEBOOKS, each_notebook, read, tags
+from tests.support.notebook import run
+from tests.support.require import need_of, require_for
+from tests.support.sections import SETUP, find_bound_names, find_inputs, split_sections
+
+BUILTINS = {*dir(builtins), "display"}
+# The current cluster and its clients, which a section may replace with new ones.
+HANDLES = {"cluster", "nc", "js", "kv", "ann", "bo"}
+IMPORT = re.compile(r"^(from \S+ )?import ", re.MULTILINE)
+# A new kernel for each section would spend most of the test importing pandas and kvcore.
+RESET = """
+from kvcore.cluster.notebook import SHELL
+SHELL.leave()
+%reset -f
+"""
+
+
+def find_undefined_names(notebook):
+    """Return (section, name) for each name that neither the setup nor the section provides."""
+    sections = split_sections(notebook)
+    setup = sections.pop(SETUP)
+    found = set()
+    for title, cells in sections.items():
+        defined, needed = set(BUILTINS), set()
+        for cell in [*setup, *cells]:
+            found |= {(title, name) for name in find_inputs(cell, in_functions=False) - defined}
+            needed |= find_inputs(cell)
+            defined |= find_bound_names(cell)
+        found |= {(title, name) for name in needed - defined}
+    return found
+
+
+def find_overwritten_names(notebook):
+    """Return (section, name) for each name that it binds while another section's cell needs it."""
+    sections = split_sections(notebook)
+    inputs = {title: set().union(*map(find_inputs, cells)) for title, cells in sections.items()}
+    from_setup = set().union(*map(find_bound_names, sections.pop(SETUP)))
+    found = set()
+    for title, cells in sections.items():
+        needed = set().union(*(names for other, names in inputs.items() if other != title))
+        for cell in cells:
+            # An answer replaces its placeholder from the setup.
+            allowed = HANDLES | from_setup if "exercise" in tags(cell) else HANDLES
+            found |= {(title, name) for name in (find_bound_names(cell) & needed) - allowed}
+    return found
+
+
+@each_notebook
+def test_setup_cells_come_first_and_hold_all_imports(path):
+    sections = split_sections(read(path))
+    assert next(iter(sections)) == SETUP
+    for title, cells in sections.items():
+        for cell in cells:
+            assert ("setup" in tags(cell)) == (title == SETUP), cell.id
+            assert title == SETUP or not IMPORT.search(cell.source), cell.id
+
+
+@each_notebook
+def test_sections_share_only_names_from_setup(path):
+    notebook = read(path)
+    assert find_undefined_names(notebook) == set()
+    assert find_overwritten_names(notebook) == set()
+
+
+def make_notebook(*sources):
+    makers = {True: new_markdown_cell, False: new_code_cell}
+    return new_notebook(cells=[makers[source.startswith("##")](source) for source in sources])
+
+
+@pytest.mark.parametrize(
+    "source",
+    ["x", "x += 1", "x = x + 1", "def f(y): return x + y", "[await x(y) for y in json.z]"],
+)
+def test_detects_name_from_another_exercise(source):
+    cells = ("## Setup", "import json", "## Exercises\n### a", "x = 1", "### b", source)
+    assert find_undefined_names(make_notebook(*cells)) == {("b", "x")}
+
+
+def test_detects_name_with_two_meanings():
+    cells = ("## Setup", "", "## A", "x = y = []", "len(x)", "## B", "x = y = 0.5")
+    assert find_overwritten_names(make_notebook(*cells)) == {("B", "x")}
+
+
+def is_stub_and_check(cells):
+    return "exercise" in tags(cells[0]) and all(c.source.startswith("check(") for c in cells[1:])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "path",
+    [pytest.param(path, marks=[pytest.mark.serial] if need_of(path) else []) for path in NOTEBOOKS],
+    ids=lambda path: path.stem,
+)
+def test_each_section_runs_after_setup_alone(path):
+    require_for(path)
+    notebook = read(path)
+    setup, *sections = split_sections(notebook).values()
+    # Stubs and their checks don't touch the notebook's cluster, so they can share one setup.
+    stubs = [cell for cells in sections if is_stub_and_check(cells) for cell in cells]
+    runs = [*(cells for cells in sections if not is_stub_and_check(cells)), stubs]
+    # In reverse order, no section can rely on module state that an earlier section left behind.
+    notebook.cells = [
+        new_code_cell(cell.source, id=f"{cell.id}-run-{number}")
+        for number, cells in enumerate(reversed(runs))
+        for cell in [new_code_cell(RESET, id="reset"), *setup, *cells]
+    ]
+    assert problems(run(notebook)) == []
