@@ -8,6 +8,7 @@ import sys
 
 from kvcore.cluster import Cluster, NotSupportedError, run
 from kvcore.cluster.notebook import SHELL, running_ipython
+from kvcore.lab.cell_progress import CELL_PROGRESS
 from kvcore.lab.client_calls import describe, record, wire_diagram
 from kvcore.lab.cluster_diagrams import bucket_log, group_servers, server_cards
 from kvcore.lab.cluster_player.player import player
@@ -88,8 +89,11 @@ __all__ = [
 
 SHELL.install()  # at import time, so that even the first cluster can be opened inside a loop
 
+if (_shell := running_ipython()) is not None:
+    CELL_PROGRESS.install(_shell)
+
 # In a browser, cells cannot be interrupted and processes cannot be started.
-if sys.platform == "emscripten" and (_shell := running_ipython()) is not None:
+if sys.platform == "emscripten" and _shell is not None:
     LongCells(_shell)
     patch_kernel(_shell)
     use_stored_outputs(_shell)

@@ -10,6 +10,7 @@ import time
 from types import FrameType
 from typing import Any
 
+from kvcore.lab.cell_progress import CELL_PROGRESS
 from kvcore.lab.sampling import interrupt, sampled
 
 ASK_SECONDS = 30.0
@@ -45,6 +46,7 @@ class _CellTimer:
     def sample(self, frame: FrameType | None) -> None:
         """Prompt when the time limit is reached, and keep interrupting if told to stop."""
         __tracebackhide__ = True
+        CELL_PROGRESS.refresh_in_browser()
         now = time.process_time()
         if self._stop_at == math.inf:
             self._cpu_seconds += min(now - self._sampled_at, _MAX_GAP_SECONDS)

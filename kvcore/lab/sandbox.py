@@ -33,6 +33,7 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from kvcore import limits
 from kvcore.lab import traceback_text
+from kvcore.lab.cell_progress import CELL_PROGRESS, report_progress
 from kvcore.lab.sampling import interrupt, sampled
 from kvcore.lab.traceback_text import find_source_files
 from kvcore.sim.cpu_time import Moment, limited_by_caller
@@ -110,6 +111,7 @@ class _TimeLimiter:
         """Interrupt the running code if it has exceeded a limit."""
         if self._is_paused:
             return
+        CELL_PROGRESS.refresh_in_browser()
         now = Moment.now()
         stack = traceback_text.extract_from_frame(frame, self.files, _run_limited.__code__)
         if self.kind is None:
@@ -212,7 +214,8 @@ def extend_trace(describe: Callable[[], tuple[str, ...]]) -> Iterator[None]:
 def track_progress(describe: Callable[[], str]) -> Iterator[None]:
     """Register a callback that describes the check's progress, such as "90 of 180 states"."""
     _progress_callbacks.append(describe)
-    yield
+    with report_progress(describe):
+        yield
     _progress_callbacks.remove(describe)  # skipped on exceptions: `run` still needs it
 
 

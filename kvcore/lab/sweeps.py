@@ -3,12 +3,11 @@
 import inspect
 import itertools
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from kvcore.cluster.blocking import raise_interrupts, run
-from kvcore.viz.figure import WIDGET_VIEW, has_widgets
+from kvcore.lab.cell_progress import CELL_PROGRESS, DELAY_SECONDS, count_progress
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -49,9 +48,9 @@ async def sweep(experiment: Callable[..., object], /, **parameters: object) -> "
     if not callable(experiment):
         raise TypeError("Pass the function itself, without calling it: sweep(measure, seed=[1, 2])")
     grid, frames = _expand_grid(parameters), []
-    with raise_interrupts(), _open_progress_bar(len(grid)) as bar:
+    with raise_interrupts(), _open_text_bar(len(grid)) as bar:
         try:
-            for arguments in grid:
+            for arguments in count_progress(grid, "runs"):
                 result = run(_call(experiment, arguments))
                 frames.append(_add_parameters(_convert_result(result), arguments))
                 bar.update()
@@ -115,25 +114,13 @@ def _add_parameters(frame: "pd.DataFrame", arguments: Mapping[str, object]) -> "
     return frame
 
 
-@contextmanager
-def _open_progress_bar(total: int) -> Iterator[Any]:
+def _open_text_bar(total: int) -> Any:
+    """Return a progress bar for terminals and widget callbacks, which have no cell to show one."""
     from tqdm import tqdm
 
     if sys.platform == "emscripten":
         tqdm.monitor_interval = 0  # a browser cannot start tqdm's monitor thread
-    options = {"total": total, "unit": "run", "leave": False}
-    if not has_widgets():
-        with tqdm(disable=None, **options) as bar:  # drawn only on a terminal
-            yield bar
-        return
-    from IPython.display import display
-    from tqdm.notebook import tqdm as widget_tqdm
-
-    with widget_tqdm(display=False, **options) as bar:
-        # Omit the text form, whose timings nbval would compare.
-        view = {WIDGET_VIEW: bar.container._repr_mimebundle_()[WIDGET_VIEW]}
-        output = display(view, raw=True, display_id=True)
-        try:
-            yield bar
-        finally:
-            output.update({}, raw=True)  # or the saved notebook would refer to a closed widget
+    options = {"total": total, "unit": "run", "leave": False, "delay": DELAY_SECONDS}
+    if CELL_PROGRESS.is_between_cells:
+        return tqdm(file=sys.stdout, **options)
+    return tqdm(disable=None, **options)  # drawn only on a terminal

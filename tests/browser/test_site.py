@@ -28,7 +28,7 @@ async def get_server_info(nc):
 EXPERIMENT = """from kvcore.lab import Cluster, run, sweeps
 async def connect():
     return (await Cluster.sim().connect()).is_connected
-with sweeps._open_progress_bar(1):
+with sweeps._open_text_bar(1):
     print(run(connect()))
 """
 CHECK = "from kvcore.lab import check\ncheck('00a', get_server_info)"

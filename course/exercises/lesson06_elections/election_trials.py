@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from kvcore.lab.cell_progress import count_progress
 from kvcore.structs import FrozenStruct
 from kvcore.verify.raft_harness import RaftHarness
 
@@ -43,7 +44,7 @@ def elections(count: int = 200, *, first_seed: int = 1, **settings: Any) -> list
 
     `settings` go to `RaftHarness`, for example `election_timeout=(0.3, 0.6)`.
     """
-    seeds = range(first_seed, first_seed + count)
+    seeds = count_progress(range(first_seed, first_seed + count), "elections")
     return [_replace_leader(start_group(seed=seed, **settings)) for seed in seeds]
 
 

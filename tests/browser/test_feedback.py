@@ -1,0 +1,56 @@
+"""Verdicts, highlighted code and the progress bar in JupyterLab."""
+
+import pytest
+
+from kvcore.viz.palette import named
+from tests.support.wait import PAGE_S
+
+pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]  # one JupyterLab
+
+FEEDBACK = """from kvcore.lab import check, hint, show_source, show_trace
+from kvcore.raft.rules import can_grant_vote
+check("09a", lambda *_: True, seed=1)
+hint("09a")
+show_trace("09a")
+show_source(can_grant_vote)"""
+SLOW_CELL = """import os, time
+print("before")
+for step in cell_progress.count_progress(range(4), "steps"):
+    while step == 3 and not os.path.exists({signal!r}):
+        time.sleep(0.01)
+print("after")"""
+
+
+def to_rgb(color, theme):
+    return f"rgb{tuple(bytes.fromhex(getattr(named(color), theme)[1:]))}"
+
+
+def test_feedback_is_colored_in_both_themes(lab, screenshots):
+    from playwright.sync_api import expect
+
+    lab.open("index.ipynb")
+    assert "NOT YET" in lab.run(FEEDBACK)
+    output = lab.page.locator(".jp-Cell-outputArea").last
+    expect(output.locator("svg[role=img]")).to_be_visible(timeout=1000 * PAGE_S)
+    for theme in ("dark", "light"):
+        lab.theme(theme)
+        lab.page.locator("#jupyterlab-splash").wait_for(state="detached")
+        expect(output.locator(".kv-title").first).to_have_css("color", to_rgb("lost", theme))
+        expect(output.locator(".kv-keyword").first).to_have_css("color", to_rgb("leader", theme))
+        output.screenshot(path=screenshots / f"feedback-{theme}.png")
+    panels = output.locator(".kv-panel")
+    assert panels.evaluate_all("all => all.map(p => p.scrollWidth - p.clientWidth)") == [0] * 4
+
+
+def test_slow_cell_shows_progress_until_it_ends(lab, tmp_path, screenshots):
+    signal = tmp_path / "continue"
+    lab.open("index.ipynb")
+    lab.run("from kvcore.lab import cell_progress\ncell_progress.DELAY_SECONDS = 0")
+    lab.start(SLOW_CELL.format(signal=str(signal)))
+    bar = lab.page.locator(".kv-progress progress[value='3'][max='4']")
+    bar.wait_for()
+    lab.page.screenshot(path=screenshots / "progress.png")
+    signal.touch()
+    assert lab.finish() == "before\nafter\n"
+    lab.page.locator(".kv-progress").wait_for(state="detached")
+    assert "kv-progress" not in lab.js("return lesson.content.model.toString();")
