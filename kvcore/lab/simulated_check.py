@@ -20,12 +20,15 @@ time, which take no real time.
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
+
+from msgspec.structs import replace
 
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab import sandbox
-from kvcore.lab.feedback import clip
+from kvcore.lab.check_diagrams import defer_writes
+from kvcore.lab.feedback import Verdict, VerdictStatus, clip
 from kvcore.limits import SECOND_NS
 
 VIRTUAL_SECONDS = 600.0
@@ -44,12 +47,17 @@ def in_simulation(
 ) -> T:
     """Run `scenario(cluster, *answers, seed)` in a new cluster and return its result.
 
+    A NOT YET verdict without a diagram gets one of the writes to the key that was used last.
     `options` are passed to `Simulation`, such as `names=("harbor",)`.
     """
 
     async def main(cluster: BaseCluster) -> T:
         with sandbox.extend_trace(lambda: format_recent_messages(cluster)):
-            return await scenario(cluster, *answers, seed)
+            result = await scenario(cluster, *answers, seed)
+        if isinstance(result, Verdict) and result.status is VerdictStatus.NOT_YET:
+            simulation = cast("SimulatedCluster", cluster).simulation
+            return replace(result, diagram=result.diagram or defer_writes(simulation.requests()))
+        return result
 
     return run_isolated(main, seed=seed, servers=servers, **options)
 

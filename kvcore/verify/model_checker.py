@@ -183,6 +183,7 @@ class Counterexample(FrozenStruct):
     name: str
     evidence: str
     events: tuple[str, ...]
+    states: tuple[State, ...] = ()  # of all servers, when the property was violated
 
     def __str__(self) -> str:
         lines = [f"{number:3} {event}" for number, event in enumerate(self.events, 1)]
@@ -264,6 +265,7 @@ class ModelChecker:
             bounds.trims, bounds.changes, bounds.heartbeats,
         )  # fmt: skip
         self._driver = driver
+        self._checked_states: tuple[State, ...] = ()
         self._nodes: list[ModelServer] = []
         self._node_numbers: dict[ModelServer, int] = {}
         self._messages: list[tuple[int, Message]] = []  # receiver, message
@@ -309,7 +311,7 @@ class ModelChecker:
                         + self._path_to(global_state, parents)
                         + (self._describe(global_state, event),)
                     )
-                    counterexample = _counterexample(error, events)
+                    counterexample = _counterexample(error, events, self._checked_states)
                     return SearchResult(len(parents), steps, counterexample, is_complete=False)
                 if after is not None and after not in parents:
                     parents[after] = (global_state, event)
@@ -335,7 +337,7 @@ class ModelChecker:
             try:
                 after = self._after(global_state, event)
             except AssertionError as error:
-                return global_state, events, _counterexample(error, events)
+                return global_state, events, _counterexample(error, events, self._checked_states)
             assert after is not None, f"{line!r} has no effect"
             global_state = after
         return global_state, events, None
@@ -430,7 +432,8 @@ class ModelChecker:
             is_changed = is_changed or before != nodes[step.server] or bool(sent)
             if before != nodes[step.server]:
                 old = self._nodes[before].state
-                past = check_step(ModelStep(past, step.server, old, self.states(nodes)))
+                self._checked_states = self.states(nodes)
+                past = check_step(ModelStep(past, step.server, old, self._checked_states))
             for number in sent:
                 to, message = self._messages[number]
                 is_reply = isinstance(message, _REPLY_TYPES)
@@ -611,9 +614,11 @@ def _next_members(members: Members, name: str) -> Members:
     return Members(voters, (*learners, name))
 
 
-def _counterexample(error: AssertionError, events: tuple[str, ...]) -> Counterexample:
+def _counterexample(
+    error: AssertionError, events: tuple[str, ...], states: tuple[State, ...]
+) -> Counterexample:
     if isinstance(error, InvariantViolated):
-        return Counterexample(error.name, error.evidence, events)
+        return Counterexample(error.name, error.evidence, events, states)
     return Counterexample("Assertion", str(error), events)
 
 

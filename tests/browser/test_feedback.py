@@ -41,6 +41,12 @@ def test_feedback_is_colored_in_both_themes(lab, screenshots):
     panels = output.locator(".kv-panel")
     assert panels.evaluate_all("all => all.map(p => p.scrollWidth - p.clientWidth)") == [0] * 4
 
+    lab.js("lesson.content.widgets.at(-1).model.trusted = false;")
+    expect(output.locator("style")).to_have_count(0, timeout=1000 * PAGE_S)
+    assert "NOT YET" in output.inner_text()
+    assert "--kv-" not in output.inner_text()
+    output.screenshot(path=screenshots / "feedback-untrusted.png")
+
 
 def test_slow_cell_shows_progress_until_it_ends(lab, tmp_path, screenshots):
     signal = tmp_path / "continue"

@@ -140,11 +140,13 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     assert "NOT YET" in lab.run(WRONG + CHECK)
     assert "PASS" in lab.run(RIGHT + CHECK)
     lab.start("while True:\n    pass")
+    page.locator(".kv-progress").wait_for()
     box = page.locator(".jp-Stdin-input")
     box.fill("yes")
     box.press("Enter")
     with pytest.raises(Exception, match="KeyboardInterrupt"):
         lab.finish()
+    page.locator(".kv-progress").wait_for(state="detached")
 
     lab.js("await app.commands.execute('docmanager:save');")
     assert "21 notebooks" in lab.run("from kvcore.lab import pack_work\npack_work()")

@@ -65,6 +65,8 @@ def test_wrong_answers_get_specific_hint_and_short_report(lesson):
         assert len(text.splitlines()) <= 6, text
         assert "observed" in text, text
         assert "required" in text, text
+    for draw in filter(None, (grade.result.verdict.diagram for grade in grades)):
+        assert draw().alt
 
 
 @each_lesson

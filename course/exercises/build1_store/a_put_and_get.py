@@ -8,6 +8,7 @@ from random import Random
 from typing import Any
 
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 
@@ -60,7 +61,9 @@ def _compare_with_model(factory: Callable[[], Any], rng: Random, seed: int) -> V
     counts_each_key = True
 
     def fail(observed: str, required: str, hint: str) -> Verdict:
-        return not_yet(observed, required, seed=seed, hint=hint, trace=lines)
+        return not_yet(
+            observed, required, seed=seed, hint=hint, trace=lines, diagram=defer_contents(last)
+        )
 
     if (actual := _get_from_new_store(factory, "a")) is not None:
         lines.append(f"store.get('a')  → {short_repr(actual)}")
@@ -138,6 +141,15 @@ def _diagnose_get(actual: object, expected: tuple[int, bytes | None] | None) -> 
             return "returns_oldest_value"
         case _:
             return "get_returns_no_pair"
+
+
+def defer_contents(last: dict[str, tuple[int, bytes | None]]) -> DeferredDiagram | None:
+    """Return a diagram of each key's latest revision and value, or None for an empty store."""
+    entries = [
+        build_strip_entry(revision, key, value, "delete" if value is None else "put")
+        for key, (revision, value) in last.items()
+    ]
+    return defer_strip(entries, "Each key's latest write before the failing call") if last else None
 
 
 # Solutions, which `reveal` prints.

@@ -6,6 +6,7 @@ from typing import Any
 
 from nats.js.errors import APIError
 
+from course.exercises.build1_store.a_put_and_get import defer_contents
 from kvcore.jetstream.stream.custom import WrongRevision
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
@@ -101,12 +102,21 @@ def _compare_with_model(store: Any, replayed: Any, rng: Random, seed: int) -> Ve
             elif rejection.last != latest:
                 hint = "wrong_revision_in_error"
         if hint:
-            return not_yet(f"{call} {outcome}", required, seed=seed, hint=hint, trace=lines)
+            return not_yet(
+                f"{call} {outcome}",
+                required,
+                seed=seed,
+                hint=hint,
+                trace=lines,
+                diagram=defer_contents(last),
+            )
         if (stored := store.get(key)) != last.get(key):
             hint = "breaks_plain_put" if should_succeed else "stores_before_checking"
             observed = f"after {call}, which {outcome}, get({key!r}) returns {short_repr(stored)}"
             required = short_repr(last.get(key))
-            return not_yet(observed, required, seed=seed, hint=hint, trace=lines)
+            return not_yet(
+                observed, required, seed=seed, hint=hint, trace=lines, diagram=defer_contents(last)
+            )
     return None
 
 

@@ -63,6 +63,7 @@ def _check_restarts(factory: Callable[..., Any], seed: int) -> Verdict | None:
                 seed=seed,
                 hint=_diagnose(records, appended),
                 trace=machine.lines,
+                diagram=machine.draw,
             )
     return None
 

@@ -89,6 +89,7 @@ def _check_power_cuts(factory: Callable[..., Any], seed: int) -> Verdict | None:
                 seed=seed,
                 hint="raises_on_torn_tail",
                 trace=machine.lines[-TRACE_LINES:],
+                diagram=machine.draw,
             )
         recovered = machine.recovered
         if not any(recovered == durable + unsynced[:count] for count in range(len(unsynced) + 1)):
@@ -102,7 +103,7 @@ def _check_power_cuts(factory: Callable[..., Any], seed: int) -> Verdict | None:
             expected = durable + unsynced if recovered[len(durable) :] else durable
             damaged = [stored for stored in recovered if stored not in durable + unsynced]
             mismatch = (
-                f"has {short_repr(damaged[0], 50)}"
+                f"has {short_repr(damaged[0])}"
                 if damaged
                 else describe_difference(recovered, expected)
             )
@@ -114,6 +115,7 @@ def _check_power_cuts(factory: Callable[..., Any], seed: int) -> Verdict | None:
                 seed=seed,
                 hint=hint or _diagnose(recovered, durable, unsynced, at_start),
                 trace=machine.lines[-TRACE_LINES:],
+                diagram=machine.draw,
             )
         durable = recovered
     return None
@@ -145,7 +147,12 @@ def _check_zeroed_tail(factory: Callable[..., Any], seed: int) -> Verdict | None
     observed = f"the file ends with 40 zeros, and records() {mismatch}"
     required = "only b'record 1'"
     return not_yet(
-        observed, required, seed=seed, hint="accepts_zeros_as_record", trace=machine.lines
+        observed,
+        required,
+        seed=seed,
+        hint="accepts_zeros_as_record",
+        trace=machine.lines,
+        diagram=machine.draw,
     )
 
 
@@ -169,11 +176,12 @@ def _check_corrupt_tail(factory: Callable[..., Any], seed: int) -> Verdict | Non
         ]
         if damaged:
             return not_yet(
-                f"record 2 ends in garbage, and records() has {short_repr(damaged[0], 50)}",
+                f"record 2 ends in garbage, and records() has {short_repr(damaged[0])}",
                 "only b'record 1'",
                 seed=seed,
                 hint="weak_checksum",
                 trace=machine.lines,
+                diagram=machine.draw,
             )
     return None
 
@@ -201,6 +209,7 @@ def _check_interrupted_calls(factory: Callable[..., Any], seed: int) -> Verdict 
                 seed=seed,
                 hint="rewrites_in_place",
                 trace=machine.lines,
+                diagram=machine.draw,
             )
     return None
 

@@ -9,10 +9,12 @@ from random import Random
 from typing import Any
 
 from course.exercises.build3_replication.run_schedule import ScheduleFailedError
+from course.exercises.lesson01_put_get.bytes_view import MAX_BYTES, bytes_view
 from kvcore.custom_code import custom_code
 from kvcore.lab.feedback import short_repr
 from kvcore.sim.disk import SimulatedDisk
 from kvcore.storage.custom import LogFile
+from kvcore.viz.figure import Picture
 
 
 class PowerCutInterrupt(BaseException):
@@ -70,6 +72,7 @@ class Machine:
     def start(self) -> None:
         """Create a new log instance and replay its records, as a starting server does."""
         self.current_call = "startup"
+        self._file_at_start = self.read_file()
         self._file = _File(self.disk, self._on_call)
         with custom_code():
             self.log = self._factory(self._file)
@@ -111,6 +114,10 @@ class Machine:
         """Record a process crash, which leaves the file unchanged."""
         self.lines.append("the process crashes; the file stays as it is")
 
+    def draw(self) -> Picture:
+        """Draw the last bytes of the file as the latest startup found it."""
+        return bytes_view(self._file_at_start[-MAX_BYTES:], title="File tail at startup")
+
     def read_file(self) -> bytes:
         """Return the file's contents."""
         return LogFile(self.disk).read()
@@ -129,7 +136,9 @@ def describe_difference(recovered: list[object], expected: list[object]) -> str:
     """Describe the first difference between the recovered and expected records."""
     for position, record in enumerate(recovered):
         if position >= len(expected):
-            return f"has {short_repr(record, 50)}, which it should not"
+            return f"has {short_repr(record)}, which it should not"
         if record != expected[position]:
-            return f"has {short_repr(record, 50)}, and should have {short_repr(expected[position], 50)} there"
-    return f"lacks {short_repr(expected[len(recovered)], 50)}"
+            return (
+                f"has {short_repr(record)}, and should have {short_repr(expected[position])} there"
+            )
+    return f"lacks {short_repr(expected[len(recovered)])}"

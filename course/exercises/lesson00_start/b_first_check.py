@@ -85,10 +85,9 @@ def check(tries: object, seeds: Iterable[int]) -> Verdict:
             mismatch.observed, required, seed=case.seed, hint=mismatch.hint, trace=case.trace
         )
     for number, attempt in enumerate(attempts[:-1], start=1):
-        hint = _diagnose_earlier_attempt(attempt, cases)
-        if hint:
+        if _is_rejected(attempt, cases):
             return passed(
-                f"{len(cases)} replies; attempt {number} was rejected [00b.{hint}], the last passes"
+                f"{len(cases)} replies; attempt {number} was rejected, and the last passes"
             )
     return not_yet(
         "the last function is correct, but no wrong function precedes it",
@@ -97,15 +96,12 @@ def check(tries: object, seeds: Iterable[int]) -> Verdict:
     )
 
 
-def _diagnose_earlier_attempt(function: object, cases: list[_UptimeCase]) -> str:
-    """Run an earlier attempt in the sandbox and return its hint key, or "" if it is correct."""
+def _is_rejected(function: object, cases: list[_UptimeCase]) -> bool:
+    """Return whether an earlier attempt is wrong. It runs in the sandbox, since it may hang."""
     if not callable(function):
-        return "wrong_unit"
+        return True
     outcome = sandbox.run(lambda: _find_mismatch(function, cases), function)
-    if isinstance(outcome, sandbox.Failure):
-        return outcome.kind
-    mismatch = outcome.value
-    return (mismatch.hint or "1") if mismatch is not None else ""
+    return isinstance(outcome, sandbox.Failure) or outcome.value is not None
 
 
 def _find_mismatch(

@@ -17,6 +17,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import in_simulation
@@ -176,6 +177,7 @@ def _check_get(kv_get: Any, step: BucketStep, seed: int) -> Verdict | None:
             seed=seed,
             hint=_diagnose_get(result, step, key),
             trace=step.trace(),
+            diagram=_defer_stream(step),
         )
     return None
 
@@ -244,6 +246,7 @@ def _check_keys(kv_keys: Any, step: BucketStep, seed: int) -> Verdict | None:
         seed=seed,
         hint=_diagnose_keys(list(result), expected, step) if is_list else "wrong_return_type",
         trace=step.trace(),
+        diagram=_defer_stream(step),
     )
 
 
@@ -279,6 +282,19 @@ def _diagnose_missing_key(step: BucketStep, key: str) -> str:
     if any(message.subject == PREFIX + key and message.headers for message in step.log):
         return "ignores_put_after_delete"
     return "partial_subject_match" if "." in key else ""
+
+
+def _defer_stream(step: BucketStep) -> DeferredDiagram:
+    entries = (
+        build_strip_entry(
+            message.seq,
+            message.subject.split(".", 2)[2],
+            message.data,
+            (message.headers or {}).get("KV-Operation"),
+        )
+        for message in step.log
+    )
+    return defer_strip(entries, "The stream that your function received")
 
 
 # Solutions, which `reveal` prints.

@@ -28,6 +28,7 @@ from course.exercises.lesson03_revisions.interleavings import (
 )
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_interleaving
 from kvcore.lab.client_calls import describe
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -152,6 +153,7 @@ def _build_verdict(jobs: Jobs, run: CounterRun, hint: str, count: str, seed: int
         seed=seed,
         hint=hint,
         trace=replay.trace(),
+        diagram=defer_interleaving(replay.exchanges),
     )
 
 

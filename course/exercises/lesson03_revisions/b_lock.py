@@ -18,6 +18,7 @@ from nats.js.kv import KeyValue
 from course.exercises.lesson03_revisions.interleavings import advance_to_write
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_interleaving
 from kvcore.lab.client_calls import describe
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -260,6 +261,7 @@ async def _check_concurrent_acquire(
                 seed=seed,
                 hint="check_then_put" if owners else "free_lock_not_acquired",
                 trace=[f"interleaving {interleaving.text}:", *(f"  {step}" for step in steps)],
+                diagram=defer_interleaving(recorder.exchanges),
             )
     return orders.count
 

@@ -19,6 +19,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.client_calls import describe
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -152,6 +153,7 @@ async def _check_case(
             *(f"  {step.text}" for step in steps),
             f"  you returned {result!r}; in the end your value is stored {stored} times",
         ],
+        diagram=await _defer_final_history(other_kv),
     )
 
 
@@ -258,6 +260,13 @@ def _describe_requirement(case: TimeoutCase, hint: str) -> str:
         NOT_DONE: "'not done': another write took its place, so it can never be stored",
         UNKNOWN: "'unknown': the relevant history has been removed",
     }[case.expected]
+
+
+async def _defer_final_history(kv: KeyValue) -> DeferredDiagram:
+    entries = [
+        build_strip_entry(e.revision, KEY, e.value, e.operation) for e in await kv.history(KEY)
+    ]
+    return defer_strip(entries, f"The history of {KEY!r} at the end of the failing run")
 
 
 # Solutions, which `reveal` prints.

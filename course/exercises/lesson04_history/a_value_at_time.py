@@ -13,6 +13,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
@@ -226,6 +227,7 @@ def _build_verdict(
         seed=seed,
         hint=_diagnose(result, allowed, timeline, timestamp),
         trace=_format_trace(timeline, timestamp),
+        diagram=_defer_history(timeline, timestamp),
     )
 
 
@@ -296,6 +298,21 @@ def _diagnose_wrong_value(result: object, timeline: KeyTimeline, timestamp: date
     if result in after:
         return "returns_later_entry"
     return "assumes_delete_erases" if result is None else ""
+
+
+def _defer_history(timeline: KeyTimeline, timestamp: datetime) -> DeferredDiagram:
+    removed_count = len(timeline.writes) - timeline.retained_count
+    entries = (
+        build_strip_entry(
+            number, timeline.key, write.value, write.operation, is_removed=number <= removed_count
+        )
+        for number, write in enumerate(timeline.writes, start=1)
+    )
+    earlier = sum(write.timestamp <= timestamp for write in timeline.writes)
+    return defer_strip(
+        entries,
+        f"The writes to {timeline.key!r} in order, {earlier} of them before {timestamp:%H:%M:%S}",
+    )
 
 
 # Solutions, which `reveal` prints.

@@ -15,6 +15,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, defer_strip
 from kvcore.lab.cluster_diagrams import bucket_log
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -106,6 +107,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
                 seed=seed,
                 hint=hint,
                 trace=_format_trace(n, log, survivors),
+                diagram=_defer_survivors(n, log, survivors),
             )
     return _check_depth(depth, first) or passed(f"{count} logs, and the smallest depth")
 
@@ -267,6 +269,15 @@ def _check_depth(depth: Any, seed: int) -> Verdict | None:
     for number, change in enumerate(CHANGES, start=1):
         trace.append(f"  #{number} {change:<10}{'' if number in retained else 'removed'}".rstrip())
     return not_yet(observed, required, seed=seed, hint=hint, trace=trace)
+
+
+def _defer_survivors(
+    n: int, log: Sequence[StripEntry], survivors: Sequence[int]
+) -> DeferredDiagram:
+    entries = (
+        entry if entry.revision in survivors else replace(entry, state="removed") for entry in log
+    )
+    return defer_strip(entries, f"What a bucket with history={n} keeps")
 
 
 # Solutions, which `reveal` prints.

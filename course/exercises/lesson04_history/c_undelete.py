@@ -16,6 +16,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import build_strip_entry, defer_strip
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
@@ -144,7 +145,7 @@ class UndeleteEffect(FrozenStruct):
 async def _check_case(
     js: JetStreamContext, kv: KeyValue, undelete: Any, case: UndeleteCase, seed: int
 ) -> Verdict | None:
-    messages = await _format_history(kv, case.key)
+    history = await _read_history(kv, case.key)
     before = (await js.stream_info("KV_limits")).state.last_seq
     try:
         result = await call_answer(undelete, js, kv, case.key)
@@ -159,21 +160,27 @@ async def _check_case(
     required = "one put that restores the value, and its revision"
     if isinstance(case.expected, str):
         required = f"{case.expected!r}, without writing"
+    entries = [build_strip_entry(e.revision, e.key, e.value, e.operation) for e in history]
+    messages = [f"  #{e.revision:<3} {e.operation or 'PUT':<6} {e.value!r}" for e in history]
     trace = [
         f"key {case.key!r}: {', '.join(case.operations) or 'never written'}; retained:",
-        *messages,
+        *(messages or ["  nothing"]),
     ]
     return not_yet(
-        f"undelete(js, kv, {case.key!r}) {observed}", required, seed=seed, hint=hint, trace=trace
+        f"undelete(js, kv, {case.key!r}) {observed}",
+        required,
+        seed=seed,
+        hint=hint,
+        trace=trace,
+        diagram=defer_strip(entries, f"The history of {case.key!r} before your call"),
     )
 
 
-async def _format_history(kv: KeyValue, key: str) -> list[str]:
+async def _read_history(kv: KeyValue, key: str) -> list[KeyValue.Entry]:
     try:
-        entries = await kv.history(key)
+        return list(await kv.history(key))
     except NoKeysError:
-        return ["  nothing"]
-    return [f"  #{e.revision:<3} {e.operation or 'PUT':<6} {e.value!r}" for e in entries]
+        return []
 
 
 async def _get_value(kv: KeyValue, key: str) -> bytes | None:

@@ -17,6 +17,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.cluster_diagrams import bucket_log
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -236,6 +237,7 @@ def _check_cache(local_cache: Any, case: CacheCase, seed: int) -> Verdict | None
                     result, expected, [e for e in case.deliveries if e and e.key == key], case
                 ),
                 trace=_format_trace(case, len(case.deliveries)),
+                diagram=_defer_deliveries(case, key),
             )
     new_cache = local_cache()
     leaked_keys = [key for key in KEYS if new_cache.get(key) is not None]
@@ -316,6 +318,15 @@ def _format_trace(case: CacheCase, position: int) -> list[str]:
         f"{key}={value!r}" for key, value in case.expected.items() if value is not None
     )
     return [*lines, f"final bucket contents: {contents}"]
+
+
+def _defer_deliveries(case: CacheCase, key: str) -> DeferredDiagram:
+    entries = {
+        entry.revision: build_strip_entry(entry.revision, key, entry.value, entry.operation)
+        for entry in case.deliveries
+        if entry and entry.key == key
+    }
+    return defer_strip(entries.values(), f"The deliveries for {key!r}, sorted by revision")
 
 
 # Solutions, which `reveal` prints.

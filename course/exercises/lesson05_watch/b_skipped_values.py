@@ -11,9 +11,11 @@ from random import Random
 from typing import Any
 
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, defer_strip
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.structs import FrozenStruct
+from kvcore.viz.logstrip import StripEntry
 
 ANSWERS = ("yes", "no", "can't know")
 WORDS = ("color", "limit", "mode", "theme")
@@ -144,6 +146,7 @@ def _check_case(skipped: Any, case: SkipCase, seed: int) -> Verdict | None:
         seed=seed,
         hint=_diagnose(result, case),
         trace=_format_trace(case),
+        diagram=_defer_log(case),
     )
 
 
@@ -168,6 +171,18 @@ def _format_trace(case: SkipCase) -> list[str]:
     for position, key in enumerate(case.written_keys, start=1):
         lines.append(f"  #{position:<3} {key}{'' if position in case.retained else '   (removed)'}")
     return lines
+
+
+def _defer_log(case: SkipCase) -> DeferredDiagram:
+    entries = (
+        StripEntry(
+            revision, key, "…", state="committed" if revision in case.retained else "removed"
+        )
+        for revision, key in enumerate(case.written_keys, start=1)
+    )
+    return defer_strip(
+        entries, f"The watcher on {case.key!r} received #{case.before}, then #{case.after}"
+    )
 
 
 # Solutions, which `reveal` prints.

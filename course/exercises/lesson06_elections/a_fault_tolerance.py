@@ -8,10 +8,12 @@ from typing import Any
 
 from course.exercises.lesson06_elections.election_trials import start_group
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_logs
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.quiz import Question
 from kvcore.lab.quiz import grade_quiz as judge_answers
+from kvcore.verify.raft_harness import RaftHarness
 
 SIZES = range(1, 8)
 
@@ -87,13 +89,14 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
                     (k for k, f in _WRONG_FORMULAS.items() if answers == list(map(f, SIZES))), ""
                 )
                 failed = actual if isinstance(actual, int) and 0 <= actual <= n else expected
-                trace, outcome = _crash_servers(n, failed, seed)
+                group, outcome = _crash_servers(n, failed, seed)
                 return not_yet(
                     f"tolerates({n}) is {short_repr(actual)}; {failed} of {n} down: {outcome}",
                     "the most failures that still allow an election, for 1 to 7 replicas",
                     seed=seed,
                     hint=hint,
-                    trace=[f"{n} servers, {failed} of them down:", *trace[-20:]],
+                    trace=[f"{n} servers, {failed} of them down:", *group.trace[-20:]],
+                    diagram=defer_logs(group),
                 )
     verdict = judge_answers(replicas, CHOICES, "replicas", "")
     if not verdict.observed.startswith("3 of 3"):
@@ -101,14 +104,14 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     return passed("1 to 7 replicas, and three choices")
 
 
-def _crash_servers(servers: int, failed: int, seed: int) -> tuple[list[str], str]:
-    """Crash `failed` servers, the leader first. Return the trace and the outcome."""
+def _crash_servers(servers: int, failed: int, seed: int) -> tuple[RaftHarness, str]:
+    """Crash `failed` servers, the leader first. Return the group and the outcome."""
     group = start_group(servers, seed=seed)
     for name in group.names[:failed]:
         group.crash(name)
     group.run(_WAIT_SECONDS, until=lambda: group.leaders)
     leaders = group.leaders
-    return group.trace, f"{leaders[0]} leads" if leaders else f"no leader after {_WAIT_SECONDS} s"
+    return group, f"{leaders[0]} leads" if leaders else f"no leader after {_WAIT_SECONDS} s"
 
 
 # Solutions, which `reveal` prints.

@@ -10,6 +10,7 @@ gets a new copy of the function whenever it starts (`clone_function`).
 import asyncio
 from collections.abc import Callable, Iterable
 from copy import deepcopy
+from functools import partial
 from inspect import iscoroutinefunction
 from types import CellType, FunctionType
 from typing import Any, TypeAlias
@@ -20,6 +21,8 @@ from nats.errors import Error as NatsError
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_logs, defer_violation
+from kvcore.lab.cluster_diagrams import group_servers
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed
 from kvcore.lab.searches import Searches, search
@@ -29,6 +32,7 @@ from kvcore.raft.rules import PAPER, Rules, Voter
 from kvcore.verify.invariants import ELECTION_SAFETY
 from kvcore.verify.model_checker import FIGURE_8, Bounds, Counterexample, ModelChecker
 from kvcore.verify.raft_harness import RaftHarness
+from kvcore.viz.servercard import state_cards
 
 Rule: TypeAlias = Callable[[Voter, RequestVote], bool]
 
@@ -167,6 +171,7 @@ def _check_restart(learner: Any, seed: int) -> Verdict | None:
         seed=seed,
         hint="vote_not_persisted",
         trace=group.trace,
+        diagram=defer_logs(group),
     )
 
 
@@ -187,6 +192,7 @@ def _report_counterexample(counterexample: Counterexample, rule: Rule, seed: int
         seed=seed,
         hint="votes_twice" if counterexample.name == ELECTION_SAFETY else _choose_hint(rule),
         trace=str(counterexample).splitlines(),
+        diagram=defer_violation(counterexample),
     )
 
 
@@ -313,6 +319,7 @@ async def _check_in_cluster(cluster: BaseCluster, rule: Any, seed: int) -> Verdi
             seed=seed,
             hint="denies_valid_candidate",
             trace=views,
+            diagram=partial(state_cards, group_servers(cluster, "flags")),
         )
     return None
 

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Iterable
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -18,9 +19,11 @@ from nats.errors import Error as NatsError
 from kvcore.cluster import BaseCluster, Cluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.cluster_diagrams import group_servers
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.viz.servercard import state_cards
 
 NAMES = ("ash", "birch", "cedar", "elm", "fir", "hazel", "larch", "maple", "oak", "pine")
 SERVERS_COUNT = 5
@@ -91,6 +94,7 @@ async def _check_failovers(cluster: BaseCluster, leader_of: Any, seed: int) -> V
                 seed=seed,
                 hint=hint,
                 trace=trace,
+                diagram=partial(state_cards, group_servers(cluster, bucket)),
             )
         former_leaders.append(leader)
     return await _check_without_quorum(cluster, client, bucket, (leader_of, seed, trace))
@@ -147,6 +151,7 @@ async def _check_without_quorum(
         seed=seed,
         hint=hint,
         trace=[*trace, "two of three replicas are down: no leader"],
+        diagram=partial(state_cards, group_servers(cluster, bucket)),
     )
 
 

@@ -13,6 +13,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_logs, defer_violation
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.searches import Searches, search
@@ -144,6 +145,7 @@ def _check_majorities(rule: Rule, rng: Random, seed: int) -> Verdict | None:
                 seed=seed,
                 hint=hint,
                 trace=group.trace,
+                diagram=defer_logs(group),
             )
     return None
 
@@ -167,6 +169,7 @@ def _check_pending_entry(rule: Rule, rng: Random, seed: int) -> Verdict | None:
         seed=seed,
         hint="waits_for_newest_entry",
         trace=group.trace,
+        diagram=defer_logs(group),
     )
 
 
@@ -190,6 +193,7 @@ def _check_inherited_entry(rule: Rule, rng: Random, seed: int) -> Verdict | None
         seed=seed,
         hint="blocked_by_old_term_entry",
         trace=group.trace,
+        diagram=defer_logs(group),
     )
 
 
@@ -206,6 +210,7 @@ def _check_figure_8(rule: Rule, rng: Random, seed: int) -> Verdict | None:
         hint="commits_old_term_entry",
         trace=[*skip_setup(group.trace), "final logs (index.term):"]
         + ["  " + format_log(group, name) for name in sorted(names)],
+        diagram=defer_logs(group),
     )
 
 
@@ -265,6 +270,7 @@ def _report_counterexample(finding: Counterexample, seed: int) -> Verdict:
         seed=seed,
         hint="commits_old_term_entry",
         trace=str(finding).splitlines(),
+        diagram=defer_violation(finding),
     )
 
 

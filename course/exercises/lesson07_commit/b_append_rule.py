@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from course.exercises.lesson07_commit.a_commit_rule import find_lost_commit, skip_setup
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_logs, defer_violation
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.searches import Searches, search
@@ -195,7 +196,14 @@ def _run_schedule(label: str, schedule: AppendSchedule, rule: Rule, seed: int) -
         for name in sorted(names)
     ]
     mistake = monitor.mistake
-    return not_yet(mistake.observed, mistake.required, seed=seed, hint=mistake.hint, trace=trace)
+    return not_yet(
+        mistake.observed,
+        mistake.required,
+        seed=seed,
+        hint=mistake.hint,
+        trace=trace,
+        diagram=defer_logs(monitor.group),
+    )
 
 
 def _fold_repeats(lines: list[str]) -> list[str]:
@@ -365,7 +373,13 @@ def _model_check(rule: Rule, seed: int) -> Verdict | int:
         f"{counterexample.name}: {counterexample.evidence}",
         str(counterexample).splitlines(),
     )
-    return not_yet(observed, "no committed entry is lost", seed=seed, trace=lines)
+    return not_yet(
+        observed,
+        "no committed entry is lost",
+        seed=seed,
+        trace=lines,
+        diagram=defer_violation(counterexample),
+    )
 
 
 # Solutions, which `reveal` prints.

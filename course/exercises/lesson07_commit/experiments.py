@@ -2,27 +2,15 @@
 
 from collections.abc import Sequence
 
+from kvcore.lab.check_diagrams import read_server_log
 from kvcore.lab.predictions import ExpectedOutcome
-from kvcore.raft.entry import Entry, EntryKind
-from kvcore.raft.state import Role
 from kvcore.verify.raft_harness import RaftHarness
-from kvcore.viz.serverlogs import LogEntry, Pointers, ServerLog
+from kvcore.viz.serverlogs import Pointers, ServerLog
 
 
 def logs_of(group: RaftHarness) -> list[ServerLog]:
     """Return the servers' logs, for `server_logs`."""
-    return [
-        ServerLog(
-            name,
-            tuple(map(_label_entry, group.state(name).log.entries)),
-            group[name].commit,
-            "leader" if group[name].role is Role.LEADER else "follower",
-            group[name].term,
-            tuple(map(_label_entry, group.truncated[name])),
-            down=name not in group.running,
-        )
-        for name in group.names
-    ]
+    return [read_server_log(group, name) for name in group.names]
 
 
 def pointers_of(group: RaftHarness) -> list[Pointers]:
@@ -30,11 +18,6 @@ def pointers_of(group: RaftHarness) -> list[Pointers]:
     leader = max(group.leaders, key=lambda name: group[name].term, default=None)
     followers = group[leader].followers if leader else ()
     return [Pointers(follower.name, follower.match, follower.next) for follower in followers]
-
-
-def _label_entry(entry: Entry) -> LogEntry:
-    label = {EntryKind.NOOP: "no-op", EntryKind.MEMBERS: "members"}.get(entry.kind)
-    return LogEntry(entry.index, entry.term, label or entry.data.decode())
 
 
 def _classify_aware_servers(servers: Sequence[str]) -> str:

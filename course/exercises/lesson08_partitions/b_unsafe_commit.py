@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from course.exercises.lesson08_partitions.scenarios import Rule, try_rule
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, VerdictStatus, not_yet, passed, short_repr
 from kvcore.lab.quiz import Question, grade_quiz
@@ -78,6 +79,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
         return failure
     trace: tuple[str, ...] = ()
     first = 0
+    diagram: DeferredDiagram | None = None
     for seed in seeds:
         trial = try_rule(at_append, seed)
         if not trial.has_lost_writes:
@@ -87,14 +89,17 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
                 seed=seed,
                 hint="waits_for_majority",
                 trace=trial.lines(),
+                diagram=trial.draw,
             )
         trace, first = trace or tuple(trial.lines()), first or seed
+        diagram = diagram or trial.draw
     verdict = grade_quiz(violated, _QUESTIONS, "violated", "")
     if verdict.status is not VerdictStatus.PASS:
-        return replace(verdict, seed=first, trace=trace)
+        return replace(verdict, seed=first, trace=trace, diagram=diagram)
     lost = next(line for line in trace if line.startswith("lost"))
     return passed(
-        f"data loss with every seed, first with seed {first}: {lost.partition(', and')[0]}"
+        f"data loss with every seed, first with seed {first}: {lost.partition(', and')[0]}",
+        diagram=diagram,
     )
 
 

@@ -27,6 +27,7 @@ from course.exercises.lesson08_partitions.scenarios import (
 )
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import build_strip_entry, defer_strip
 from kvcore.lab.client_calls import describe
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -252,6 +253,7 @@ def _check_call(
         for exchange in call.exchanges
         if "CONSUMER" not in exchange.subject
     ]
+    entries = [build_strip_entry(e.revision, e.key, e.value) for e in log if e.key == call.key]
     return not_yet(
         f"store_once at {call.server} after revision {call.revision} gave {result}; the value was {stored}",
         "stored at most once, directly after that revision, with a matching return value",
@@ -268,6 +270,7 @@ def _check_call(
             ),
             *(line for violation in violations for line in str(violation).splitlines()),
         ],
+        diagram=defer_strip(entries, f"The log of {call.key} after the partition healed"),
     )
 
 

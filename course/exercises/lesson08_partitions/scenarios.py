@@ -19,6 +19,8 @@ from kvcore.sim.operations import BucketEntry, History
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Trace
 from kvcore.verify.history import HistoryViolation, check_history
+from kvcore.viz.figure import Picture
+from kvcore.viz.serverlogs import ServerLog, server_logs
 
 BUCKET, KEY, GROUP = "flags", "c", "KV_flags"
 SERVERS_COUNT = 5
@@ -115,11 +117,16 @@ class RuleTrial(FrozenStruct):
     put_outcome: str  # the outcome of the put at the isolated leader
     violations: tuple[HistoryViolation, ...]
     events: tuple[str, ...]
+    logs: tuple[ServerLog, ...]
 
     @property
     def has_lost_writes(self) -> bool:
         """Whether an acknowledged write was lost."""
         return any(violation.kind == "lost" for violation in self.violations)
+
+    def draw(self) -> Picture:
+        """Draw the servers' final logs, including the entries that they truncated."""
+        return server_logs(self.logs, title="The logs after the partition healed")
 
     def lines(self) -> list[str]:
         """Return the result and the events as printable lines."""
@@ -159,7 +166,7 @@ async def _run_rule_trial(cluster: BaseCluster, rule: Rule, seed: int) -> RuleTr
     await asyncio.sleep(1)
     events = tuple(_describe_events(scenario, began))
     violations = tuple(check_history(scenario.history, await scenario.read_log(), kept=HISTORY))
-    return RuleTrial(seed, put_outcome, violations, events)
+    return RuleTrial(seed, put_outcome, violations, events, group_logs(scenario.cluster, BUCKET))
 
 
 def heal_first(*first: str, seed: int = 1) -> str:

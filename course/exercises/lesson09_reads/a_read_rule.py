@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from course.exercises.lesson09_reads.deposed_leader import NO_ANSWER, ReadRule, try_rule
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_logs
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.raft.rules import PAPER
@@ -62,6 +63,7 @@ def check(rule: ReadRule, seeds: Iterable[int]) -> Verdict:
                 if rule(*_ONLY_LEADER_CONFIRMED)
                 else "counts_earlier_round",
                 trace=trial.events,
+                diagram=trial.draw,
             )
         count += trial.before != NO_ANSWER
     for schedule in (
@@ -172,6 +174,7 @@ def _check_new_leader(rule: ReadRule) -> Verdict | None:
         "no read served until an entry of b's own term is committed",
         hint="serves_before_own_commit",
         trace=_trim_trace(group),
+        diagram=defer_logs(group),
     )
 
 

@@ -11,9 +11,11 @@ from typing import cast
 from nats.errors import Error as NatsError
 from nats.js.kv import KeyValue
 
+from course.exercises.lesson09_reads.histories import PriceCall, history_diagram
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.structs import FrozenStruct
+from kvcore.viz.figure import Picture
 
 BUCKET, GROUP, KEY = "prices", "KV_prices", "tea"
 OLD, NEW = b"10", b"12"
@@ -53,11 +55,16 @@ class ReadTrial(FrozenStruct):
     before: str
     after: str
     events: tuple[str, ...]
+    calls: tuple[PriceCall, ...]  # in order but not to scale, as the election dwarfs the reads
 
     @property
     def is_stale(self) -> bool:
         """Whether a client read a price that had been replaced."""
         return self.after == OLD.decode()
+
+    def draw(self) -> Picture:
+        """Draw the calls in order, marking a stale read."""
+        return history_diagram(self.calls, title="Ann reads at n1, the deposed leader")
 
 
 def try_rule(rule: ReadRule, seed: int = 1) -> ReadTrial:
@@ -93,7 +100,13 @@ async def _run_read_trial(cluster: BaseCluster, rule: ReadRule) -> ReadTrial:
     record_event(f"the new leader, {leader.server}, acks bo's put of tea={NEW.decode()}")
     after = await read(ann)
     record_event(f"ann reads tea at n1: {after}")
-    return ReadTrial(before, after, tuple(events))
+    replies = [("ann", "get", before), ("bo", "put", NEW.decode()), ("ann", "get", after)]
+    calls = tuple(
+        PriceCall(client, operation, int(price), 3 * position, 3 * position + 2)
+        for position, (client, operation, price) in enumerate(replies)
+        if price != NO_ANSWER
+    )
+    return ReadTrial(before, after, tuple(events), calls)
 
 
 def serve_unconfirmed(_confirmed: tuple[int, ...], _asked: int, _is_term_committed: bool) -> bool:

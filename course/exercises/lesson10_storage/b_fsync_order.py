@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, TypeAlias
 
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_violation
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed
 from kvcore.lab.searches import Searches, search
@@ -284,6 +285,7 @@ def _report_counterexample(finding: Counterexample, persist: Persist, seed: int)
         hint=_choose_hint(persist),
         trace=[f"{finding.name}: {finding.evidence}"]
         + [f"{number:3} {event}" for number, event in enumerate(events, 1)],
+        diagram=defer_violation(finding),
     )
 
 

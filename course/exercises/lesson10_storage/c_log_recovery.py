@@ -9,11 +9,13 @@ import io
 import struct
 import zlib
 from collections.abc import Iterable, Iterator
+from functools import partial
 from random import Random
 from struct import pack
 from typing import Any, NamedTuple
 from zlib import crc32
 
+from course.exercises.lesson01_put_get.bytes_view import bytes_view
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -109,6 +111,7 @@ def _report_mismatch(
     bodies: list[bytes], torn: DamagedLog, recovered: list[Any] | None, seed: int
 ) -> Verdict:
     expected = bodies[: torn.valid_count]
+    tail = torn.data[sum(HEADER_BYTES + len(body) for body in expected) :]
     summary = "None" if recovered is None else f"{len(recovered)} records"
     return not_yet(
         f"{torn.description}: recover returned {summary}",
@@ -119,8 +122,9 @@ def _report_mismatch(
             f"a log of {len(bodies)} records, {torn.description}; {len(torn.data)} bytes",
             *(f"  expected  {short_repr(body)}" for body in expected),
             *(f"  returned  {short_repr(body)}" for body in recovered or ()),
-            f"  the bytes after the last good record: {short_repr(torn.data[sum(HEADER_BYTES + len(b) for b in expected) :])}",
+            f"  the bytes after the last good record: {short_repr(tail)}",
         ],
+        diagram=partial(bytes_view, tail, title="Damaged tail") if tail else None,
     )
 
 

@@ -25,11 +25,13 @@ from kvcore.jetstream.stream.config import from_document
 from kvcore.jetstream.stream.config_rules import normalize_config
 from kvcore.jetstream.stream.stream import Stream
 from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_strip
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.storage.memory import MemoryStorage
 from kvcore.storage.overlay import Overlay
 from kvcore.structs import FrozenStruct
+from kvcore.viz.logstrip import StripEntry
 
 WRITES = 13
 SUBJECTS = ("s.a", "s.b", "s.a.b")
@@ -224,6 +226,13 @@ def _report_mismatch(case: AdmissionCase, answer: object, seed: int, hint: str) 
             *(f"  #{stored.revision} {stored.subject:<6} {stored.size}" for stored in case.state),
             f"kvcore: {case.outcome!r}",
         ],
+        diagram=defer_strip(
+            (
+                StripEntry(stored.revision, stored.subject, f"{stored.size} B")
+                for stored in case.state
+            ),
+            "The stream before the write",
+        ),
     )
 
 

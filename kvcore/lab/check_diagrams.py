@@ -1,0 +1,128 @@
+"""Diagrams of the run on which a check failed.
+
+Each `defer_*` function returns a verdict's `diagram`, which draws nothing until it is called.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import TypeAlias, cast
+
+from msgspec.structs import astuple, replace
+
+from kvcore.frames import decode_text
+from kvcore.lab.client_calls import place_call
+from kvcore.raft.entry import Entry, EntryKind
+from kvcore.raft.state import Role, State
+from kvcore.sim.exchange_recorder import Exchange
+from kvcore.sim.kv_protocol import parse_reply, parse_request
+from kvcore.verify.model_checker import Counterexample
+from kvcore.verify.raft_harness import RaftHarness
+from kvcore.viz.figure import Picture
+from kvcore.viz.logstrip import StripEntry, StripOperation, log_strip
+from kvcore.viz.serverlogs import LogEntry, ServerLog, server_logs
+from kvcore.viz.spacetime import call_diagram
+
+DeferredDiagram: TypeAlias = Callable[[], Picture]
+
+_REQUESTS_COUNT = 8  # more labels would overlap
+_ENTRIES_COUNT = 42
+
+
+def defer_interleaving(exchanges: Sequence[Exchange]) -> DeferredDiagram | None:
+    """Return a space-time diagram of the first requests, or None if there are none."""
+    if not exchanges:
+        return None
+    shown = exchanges[:_REQUESTS_COUNT]
+    start = min(exchange.sent for exchange in shown)
+    calls = [place_call(exchange, start) for exchange in shown]
+    lanes = sorted({call.client for call in calls}) + sorted({call.server for call in calls})
+    part = f": the first {len(shown)} requests" if len(shown) < len(exchanges) else ""
+    return partial(call_diagram, lanes, calls, title=f"The failing interleaving{part}")
+
+
+def defer_writes(exchanges: Iterable[Exchange]) -> DeferredDiagram | None:
+    """Return a strip of the writes to the key used last, or None if they are not all known."""
+    calls = [
+        (request, exchange)
+        for exchange in exchanges
+        if (request := parse_request(exchange.subject, exchange.headers, exchange.payload))
+    ]
+    if not calls:
+        return None
+    last, writes = calls[-1][0], []
+    for request, exchange in calls:
+        if request.op == "get" or (request.bucket, request.key) != (last.bucket, last.key):
+            continue
+        if exchange.answered is None:
+            return None  # the write may have been stored, so a strip without it would mislead
+        reply = parse_reply(exchange.answer_headers, exchange.answer)
+        if reply.outcome == "ok":
+            writes.append(build_strip_entry(reply.revision, last.key, request.value, request.op))
+    return defer_strip(writes, f"The writes to {last.key!r} in the failing run") if writes else None
+
+
+class _ValueEntry(StripEntry):
+    """An entry whose label omits the key, to leave room for the value."""
+
+    @property
+    def label(self) -> str:
+        return (self.value or "(empty)") if self.operation == "put" else "✕"
+
+
+def defer_strip(entries: Iterable[StripEntry], title: str) -> DeferredDiagram:
+    """Return a log strip. If all entries have the same key, its boxes show only their values."""
+    shown = list(entries)
+    if len({entry.key for entry in shown}) == 1:
+        shown = [_ValueEntry(*astuple(entry)) for entry in shown]
+    return partial(log_strip, shown, title=title, boxes=_ENTRIES_COUNT)
+
+
+def build_strip_entry(
+    revision: int | None,
+    key: str,
+    value: bytes | None,
+    operation: str | None = None,
+    *,
+    is_removed: bool = False,
+) -> StripEntry:
+    """Convert a write for a log strip. `operation` is a method name or a KV-Operation header."""
+    tombstones = {"DEL": "delete", "delete": "delete", "PURGE": "purge", "purge": "purge"}
+    kind = cast("StripOperation", tombstones.get(operation or "", "put"))
+    entry = StripEntry(revision or 0, key, decode_text(value or b""), kind)
+    return replace(entry, state="removed") if is_removed else entry
+
+
+def defer_logs(group: RaftHarness) -> DeferredDiagram:
+    """Return a diagram of the roles and logs of a group's servers."""
+    return lambda: server_logs(
+        [read_server_log(group, name) for name in sorted(group.names)],
+        title="The servers at the end of the failing run",
+    )
+
+
+def defer_violation(counterexample: Counterexample) -> DeferredDiagram | None:
+    """Return a diagram of the state that violates a safety property, if one was reached."""
+    logs = [_convert_state(state) for state in counterexample.states]
+    return partial(server_logs, logs, title=f"{counterexample.name} is violated") if logs else None
+
+
+def read_server_log(group: RaftHarness, name: str) -> ServerLog:
+    """Return one server's row for `server_logs`."""
+    return replace(
+        _convert_state(group.state(name)),
+        truncated=tuple(map(_label_entry, group.truncated[name])),
+        down=name not in group.running,
+    )
+
+
+def _convert_state(state: State) -> ServerLog:
+    entries = tuple(map(_label_entry, state.log.entries))
+    log = ServerLog(state.server, entries, state.commit, "follower", state.hard.term)
+    if state.role is Role.CANDIDATE:
+        return replace(log, role="candidate")
+    return replace(log, role="leader") if state.role is Role.LEADER else log
+
+
+def _label_entry(entry: Entry) -> LogEntry:
+    label = {EntryKind.NOOP: "no-op", EntryKind.MEMBERS: "members"}.get(entry.kind)
+    return LogEntry(entry.index, entry.term, label or decode_text(entry.data))
