@@ -145,7 +145,7 @@ class UndeleteEffect(FrozenStruct):
 async def _check_case(
     js: JetStreamContext, kv: KeyValue, undelete: Any, case: UndeleteCase, seed: int
 ) -> Verdict | None:
-    history = await _read_history(kv, case.key)
+    history = await _list_retained(kv, case.key)
     before = (await js.stream_info("KV_limits")).state.last_seq
     try:
         result = await call_answer(undelete, js, kv, case.key)
@@ -176,7 +176,7 @@ async def _check_case(
     )
 
 
-async def _read_history(kv: KeyValue, key: str) -> list[KeyValue.Entry]:
+async def _list_retained(kv: KeyValue, key: str) -> list[KeyValue.Entry]:
     try:
         return list(await kv.history(key))
     except NoKeysError:
