@@ -31,7 +31,7 @@ from kvcore.lab.stored_outputs import use_stored_outputs
 from kvcore.lab.sweeps import sweep
 from kvcore.lab.work_archive import pack_work, unpack_work
 from kvcore.viz.disklayers import disk_layers
-from kvcore.viz.figure import show
+from kvcore.viz.figure import show, show_widget
 from kvcore.viz.logstrip import log_strip
 from kvcore.viz.plots import show_plot
 from kvcore.viz.ring import server_ring
@@ -78,6 +78,7 @@ __all__ = [
     "show_plot",
     "show_source",
     "show_trace",
+    "show_widget",
     "space_time_diagram",
     "sweep",
     "truncations",

@@ -10,13 +10,14 @@ result (another seed, or cells run out of order), `outcome` prints a note.
 """
 
 from collections.abc import Callable
+from typing import Any
 
 from kvcore.cluster import Cluster
 from kvcore.lab import progress_file
 from kvcore.lab.exercise_modules import import_experiments
 from kvcore.lab.feedback import print_message
 from kvcore.structs import FrozenStruct
-from kvcore.viz.figure import has_widgets, show_widget
+from kvcore.viz.figure import has_widgets
 
 NO_PREDICTION = "no prediction"
 UNEXPLAINED = "  the text   explains another outcome: {}. Does this cell use the lesson's seed,"
@@ -31,6 +32,7 @@ class ExpectedOutcome(FrozenStruct):
 
 
 _options_by_id: dict[str, tuple[str, ...]] = {}
+_widgets_by_id: dict[str, Any] = {}
 _first_results: dict[str, tuple[int, str]] = {}  # (Cluster.opened_count, result), by ID
 
 
@@ -61,6 +63,8 @@ def predict(
         if answer not in choices:
             raise ValueError(f"{answer!r} is not one of {', '.join(choices)}")
         progress_file.save_prediction(prediction_id, answer)
+        if widget := _widgets_by_id.get(prediction_id):
+            widget.choice = answer
     if question:
         _show_question(prediction_id, question, choices)
 
@@ -117,21 +121,8 @@ def _show_question(prediction_id: str, question: str, options: tuple[str, ...]) 
     if not has_widgets():
         print_message(text)
         return
-    import ipywidgets
+    from kvcore.lab.prediction_widget import PredictionWidget
 
-    predicted = progress_file.prediction(prediction_id)
-    buttons = ipywidgets.RadioButtons(
-        options=list(options),
-        value=predicted if predicted in options else None,
-        description="",
-        layout=ipywidgets.Layout(width="max-content"),
-    )
-
-    def save_choice(change: dict[str, object]) -> None:
-        value = change.get("new")
-        if isinstance(value, str):
-            progress_file.save_prediction(prediction_id, value)
-
-    buttons.observe(save_choice, names="value")
-    buttons.tooltip = question
-    show_widget(buttons, fallback=text)
+    widget = PredictionWidget(question=question, options=[str(option) for option in options])
+    _widgets_by_id[prediction_id] = widget
+    widget.show(prediction_id, text)

@@ -1,14 +1,21 @@
 """Display diagrams and widgets in Jupyter, with a text fallback elsewhere."""
 
 import os
+import re
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cache
 from html import escape
+from pathlib import Path
 from typing import Any
 
 from kvcore.structs import FrozenStruct
 from kvcore.viz.palette import stylesheet
 
 WIDGET_VIEW = "application/vnd.jupyter.widget-view+json"
+_MIN_IPYWIDGETS = 8
+_STILL_NOTE = '<p class="kv-still-note"><i>Run this cell again to use the widget.</i></p>'
 
 
 class Table(FrozenStruct):
@@ -73,17 +80,87 @@ def show(picture: object, *, alt: str = "") -> None:
     _display(Picture(picture.svg, alt or picture.alt, picture.table))
 
 
-def show_widget(widget: Any, fallback: Picture | str | None = None) -> None:
-    """Display a widget, with a fallback for viewers that cannot render widgets."""
+class WidgetStill:
+    """The output that replaces a widget when a notebook is reopened without its kernel.
+
+    It is a separate output because JupyterLab never falls back to a widget's other MIME types.
+    `still.css` hides it while the widget works.
+    """
+
+    def __init__(self, handle: Any) -> None:
+        self._handle = handle
+
+    def update(self, html: str, text: str = "") -> None:
+        """Replace the still, so that the notebook is saved with the widget's current state."""
+        self._handle.update(_bundle_still(html, text), raw=True)
+
+    def _ipython_display_(self) -> None:
+        """Display nothing when `show_widget` is the last line of a cell."""
+
+
+def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
+    """Display a widget, and save a still of it for when the notebook is reopened.
+
+    Args:
+        widget: Any widget. The still of an `ipywidgets.interactive` is its latest `show_plot`.
+        html: The still. It is shown with a note to run the cell again.
+        text: The still for viewers that cannot render HTML.
+
+    Example:
+        >>> show_widget(ipywidgets.interactive(plot_latency, delay_ms=(0, 100)))
+    """
+    import ipywidgets
     from IPython.display import display
 
-    view = widget._repr_mimebundle_()
-    data = {WIDGET_VIEW: view[WIDGET_VIEW]}
-    if isinstance(fallback, str):
-        data["text/plain"] = fallback
-    elif fallback is not None:
-        data |= fallback._repr_mimebundle_()
-    display(data, raw=True)
+    display(_bundle_view(widget), raw=True)
+    still = WidgetStill(display(_bundle_still(html, text), raw=True, display_id=True))
+    if isinstance(widget, ipywidgets.interactive):
+        widget.out.observe(lambda change: still.update(_extract_plots(change.new)), "outputs")
+    return still
+
+
+@contextmanager
+def show_temporary_widget(widget: Any) -> Iterator[None]:
+    """Display a widget, such as a progress bar, and remove it at the end of the block."""
+    from IPython.display import display
+
+    view = display(_bundle_view(widget), raw=True, display_id=True)
+    # The notebook may be saved meanwhile. The still is sent as an update, which nbval ignores.
+    still = display({}, raw=True, display_id=True)
+    still.update(_bundle_still("", ""), raw=True)
+    try:
+        yield
+    finally:
+        view.update({}, raw=True)
+        still.update({}, raw=True)
+
+
+def show_html(html: str, text: str) -> None:
+    """Display HTML with a plain-text alternative."""
+    from IPython.display import display
+
+    display({"text/html": html, "text/plain": text}, raw=True)
+
+
+def _bundle_view(widget: Any) -> dict[str, object]:
+    return {WIDGET_VIEW: {"version_major": 2, "version_minor": 0, "model_id": widget.model_id}}
+
+
+def _bundle_still(html: str, text: str) -> dict[str, str]:
+    page = f'<div class="kv-still"><style>{_read_still_css()}</style>{html}{_STILL_NOTE}</div>'
+    return {"text/html": page, "text/plain": text} if text else {"text/html": page}
+
+
+@cache
+def _read_still_css() -> str:
+    css = Path(__file__).with_name("still.css").read_text("utf-8")
+    return " ".join(re.sub(r"/\*.*?\*/", "", css, flags=re.DOTALL).split())
+
+
+def _extract_plots(outputs: tuple[dict[str, Any], ...]) -> str:
+    bundles = (output.get("data", {}) for output in outputs)
+    # The Markdown form of a `show_plot` figure is an <img> element.
+    return "".join(data.get("text/markdown", "") for data in bundles if "image/png" in data)
 
 
 def _display(picture: Picture) -> None:
@@ -104,12 +181,18 @@ def _is_in_ipython() -> bool:
 
 
 def has_widgets() -> bool:
-    """Return whether widgets can be displayed. `KVCOURSE_WIDGETS=0` disables them."""
+    """Return whether this is a kernel with ipywidgets 8 or later, unless `KVCOURSE_WIDGETS=0`."""
     if os.environ.get("KVCOURSE_WIDGETS") == "0" or not _is_in_ipython():
         return False
     from IPython import get_ipython
 
-    return hasattr(get_ipython(), "kernel")
+    if not hasattr(get_ipython(), "kernel"):
+        return False
+    try:
+        import ipywidgets
+    except ImportError:
+        return False
+    return int(ipywidgets.__version__.partition(".")[0]) >= _MIN_IPYWIDGETS
 
 
 def _escape_line_breaks(text: str) -> str:

@@ -42,5 +42,5 @@ def log_slider(entries: Sequence[StripEntry], *, title: str = "log", name: str =
         frame.value = log_strip(log, title=title, upto=change["new"]).html()
 
     slider.observe(redraw, names="value")
-    show_widget(ipywidgets.VBox([slider, frame]), final)
+    show_widget(ipywidgets.VBox([slider, frame]), final.html(), final.text())
     print(code_hint)

@@ -40,9 +40,9 @@ def test_lesson_runs_and_widgets_work_in_both_themes(notebook, lab, screenshots)
     for theme in ("light", "dark"):
         lab.theme(theme)
         operate_widgets(lab, row.widgets, places, theme)
-        for figure in lab.page.locator(".jp-OutputArea svg[role=img]").all()[:1]:
+        for figure in lab.page.locator(".jp-OutputArea svg[role=img]:not(.kv-still *)").all()[:1]:
             figure.screenshot(path=screenshots / f"lesson-{name}-{theme}.png")
-        for index, plot in enumerate(lab.page.locator(".jp-OutputArea img").all()):
+        for index, plot in enumerate(lab.page.locator(".jp-OutputArea img:not(.kv-still *)").all()):
             assert plot.get_attribute("alt")
             cell_output = plot.locator("xpath=ancestor::*[contains(@class, 'jp-Cell-outputArea')]")
             cell_output.screenshot(path=screenshots / f"plot-{name}-{index}-{theme}.png")
@@ -59,12 +59,13 @@ def operate_widgets(lab, widgets, places, theme):
     for widget, place in zip(widgets, places, strict=True):
         match widget:
             case Prediction(name):
-                labels = place.locator(".widget-radio-box label")
+                labels = place.locator(".kv-prediction label")
                 first, last = labels.first.text_content(), labels.last.text_content()
                 chosen = labels.first if theme == "light" else labels.last
                 # No mouse: an answer that appears above would move the label while it is pressed.
                 chosen.locator("input").dispatch_event("click")
                 expect(chosen.locator("input")).to_be_checked(timeout=1000 * PAGE_S)
+                place.locator("[data-state=saved]").wait_for(state="attached")
                 text = first if theme == "light" else last
                 expected.append((name, re.escape(f"{text}\n")))
                 code.append(f"print(progress_file.prediction({name!r}))")

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import asynccontextmanager
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 from nats.js.api import KeyValueConfig
@@ -150,7 +151,9 @@ def test_live_player_shows_state_and_rejects_save(tmp_path):
             shown = player(cluster)
             await until(lambda: "leader" in repr(shown), "the bucket")
             assert "n1      up     leader        1           1" in repr(shown)
-            assert "<svg" in shown._repr_mimebundle_()["text/html"]
+            with patch("IPython.display.display") as display:
+                shown._ipython_display_()
+            assert "<svg" in display.call_args.args[0]["text/html"]
             with pytest.raises(NotSupportedError, match="isn't recorded"):
                 shown.save(tmp_path / "run.html")
         with pytest.raises(ValueError, match="closed"):

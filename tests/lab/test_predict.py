@@ -1,6 +1,6 @@
-import os
-import subprocess
-import sys
+from importlib import import_module
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,6 +17,7 @@ def reset_predictions(monkeypatch):
     monkeypatch.setattr(progress_file, "_memory", {})
     monkeypatch.setattr(predictions, "_options_by_id", {})
     monkeypatch.setattr(predictions, "_first_results", {})
+    monkeypatch.setattr(predictions, "_widgets_by_id", {})
     monkeypatch.setattr(
         predictions,
         "outcomes",
@@ -80,32 +81,28 @@ def test_rejects_invalid_or_premature_answer():
         predict("02b", "Which revision?", OPTIONS, answer="7")
 
 
-IN_A_KERNEL = """
-from IPython.core.interactiveshell import InteractiveShell
-shell = InteractiveShell.instance()
-shell.kernel = None
-import ipywidgets
-from IPython.utils.capture import capture_output
-from kvcore.lab import progress_file, predict
-with capture_output() as out:
-    predict("02b", "Which revision?", ["2", "3"])
-widgets = [each for each in ipywidgets.Widget.widgets.values()] \
-    if hasattr(ipywidgets.Widget, "widgets") else []
-import ipywidgets.widgets.widget as w
-buttons = [each for each in w._instances.values() if isinstance(each, ipywidgets.RadioButtons)]
-print(len(out.outputs), len(buttons), buttons[0].value)
-buttons[0].value = "3"
-print(progress_file.prediction("02b"))
-"""
+@pytest.fixture
+def display(monkeypatch):
+    """Pretend to run in a kernel, and return a mock of IPython's `display`."""
+    import_module("kvcore.lab.prediction_widget")  # its imports must not see the fake shell
+    monkeypatch.delenv("KVCOURSE_WIDGETS", raising=False)
+    monkeypatch.setattr("IPython.get_ipython", lambda: SimpleNamespace(kernel=None))
+    monkeypatch.setattr("IPython.display.display", mock := Mock())
+    return mock
 
 
-@pytest.mark.slow
-def test_in_a_kernel_a_choice_is_shown_and_a_click_is_recorded(tmp_path):
-    done = subprocess.run(
-        [sys.executable, "-W", "ignore", "-c", IN_A_KERNEL],
-        env={**os.environ, "IPYTHONDIR": str(tmp_path), "KVCOURSE_PROGRESS": "off"},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.stdout.split() == ["1", "1", "None", "3"], done.stderr
+def test_choice_is_saved_confirmed_and_restored(display):
+    predict("02b", "Which revision?", OPTIONS)
+    widget = predictions._widgets_by_id["02b"]
+    assert widget.choice == ""
+    widget.choice = "3"
+    assert progress_file.prediction("02b") == widget.saved == "3"
+    predict("02b", "Which revision?", OPTIONS)
+    assert "<strong>3</strong>" in display.call_args.args[0]["text/html"]
+
+
+def test_ipywidgets_7_falls_back_to_text(display, monkeypatch, capsys):
+    monkeypatch.setattr("ipywidgets.__version__", "7.7.1")
+    predict("02b", "Which revision?", OPTIONS)
+    assert "Which revision?" in capsys.readouterr().out
+    display.assert_not_called()

@@ -5,14 +5,13 @@ It cannot be saved as a page, because the history of real servers is not recorde
 """
 
 from pathlib import Path
-from typing import Any
 from weakref import WeakKeyDictionary
 
 from kvcore.cluster import NotSupportedError
 from kvcore.cluster.remote import RealCluster
 from kvcore.lab.cluster_player.live_reader import LiveReader
 from kvcore.lab.cluster_player.state import PlayerState, build_table
-from kvcore.viz.figure import WIDGET_VIEW, Picture, has_widgets
+from kvcore.viz.figure import Picture, has_widgets, show_html, show_widget
 from kvcore.viz.servercard import ServerState, state_cards
 
 _readers: WeakKeyDictionary[RealCluster, LiveReader] = WeakKeyDictionary()
@@ -44,15 +43,14 @@ class LivePlayer:
     def _group(self) -> str:
         return self._chosen or self._reader.group
 
-    def _repr_mimebundle_(self, **_options: object) -> dict[str, Any]:
-        picture = draw_cards(self._reader.state, self._group)
-        data: dict[str, Any] = {"text/plain": repr(self), "text/html": picture.html()}
+    def _ipython_display_(self) -> None:
+        still = draw_cards(self._reader.state, self._group).html()
         if has_widgets():
             from kvcore.lab.cluster_player.live_widget import LiveWidget
 
-            widget = LiveWidget(self._reader, self._group)
-            data[WIDGET_VIEW] = widget._repr_mimebundle_()[0][WIDGET_VIEW]
-        return data
+            show_widget(LiveWidget(self._reader, self._group), still, repr(self))
+        else:
+            show_html(still, repr(self))
 
 
 def draw_cards(state: PlayerState, group: str) -> Picture:

@@ -4,7 +4,6 @@ Where widgets are unavailable, as in a saved notebook, a static diagram shows th
 """
 
 from pathlib import Path
-from typing import Any
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
@@ -19,7 +18,7 @@ from kvcore.lab.cluster_player.state import build_table, state_after
 from kvcore.limits import Nanos
 from kvcore.sim.views import META
 from kvcore.verify.fault_run import FaultRunResult
-from kvcore.viz.figure import WIDGET_VIEW, has_widgets
+from kvcore.viz.figure import has_widgets, show_html, show_widget
 
 
 class ClusterPlayer:
@@ -47,17 +46,16 @@ class ClusterPlayer:
         state = state_after((event.change for event in recording.events), recording.state)
         return build_table(state, recording.shown_group).text()
 
-    def _repr_mimebundle_(self, **_options: object) -> dict[str, Any]:
-        data: dict[str, Any] = {"text/plain": repr(self)}
+    def _ipython_display_(self) -> None:
         group = self._reader.recording.shown_group
         bucket = "" if group == META else group.removeprefix("KV_")
-        data["text/html"] = server_cards(self._cluster, bucket).html()
+        still = server_cards(self._cluster, bucket).html()
         if has_widgets():
             from kvcore.lab.cluster_player.widget import PlayerWidget
 
-            widget = PlayerWidget(self._cluster, self._reader)
-            data[WIDGET_VIEW] = widget._repr_mimebundle_()[0][WIDGET_VIEW]
-        return data
+            show_widget(PlayerWidget(self._cluster, self._reader), still, repr(self))
+        else:
+            show_html(still, repr(self))
 
 
 def player(

@@ -1,14 +1,14 @@
 """Read-only playback of a finished fault-injection run."""
 
 from pathlib import Path
-from typing import Any
 
 from kvcore.lab.cluster_player.events import EventReader
+from kvcore.lab.cluster_player.live_player import draw_cards
 from kvcore.lab.cluster_player.page import render_page
 from kvcore.lab.cluster_player.state import build_table, state_after
 from kvcore.limits import SECOND_NS
 from kvcore.verify.fault_run import FaultRunResult
-from kvcore.viz.figure import WIDGET_VIEW, has_widgets
+from kvcore.viz.figure import has_widgets, show_html, show_widget
 
 _LEAD_IN_NS = SECOND_NS  # lead-in before the first operation of a violation
 
@@ -47,11 +47,13 @@ class RunPlayer:
         state = state_after((event.change for event in recording.events), recording.state)
         return f"{self._outcome}\n{build_table(state, recording.group).text()}"
 
-    def _repr_mimebundle_(self, **_options: object) -> dict[str, Any]:
-        data: dict[str, Any] = {"text/plain": repr(self)}
+    def _ipython_display_(self) -> None:
+        recording = self._recording
+        state = state_after((event.change for event in recording.events), recording.state)
+        still = draw_cards(state, recording.group).html()
         if has_widgets():
             from kvcore.lab.cluster_player.widget import RecordedWidget
 
-            widget = RecordedWidget(self._recording)
-            data[WIDGET_VIEW] = widget._repr_mimebundle_()[0][WIDGET_VIEW]
-        return data
+            show_widget(RecordedWidget(self._recording), still, repr(self))
+        else:
+            show_html(still, repr(self))

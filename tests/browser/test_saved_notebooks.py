@@ -1,0 +1,121 @@
+"""Predictions in JupyterLab, and what each kind of widget leaves in a saved notebook."""
+
+import re
+
+import pytest
+
+from tests.support.jupyterlab import THEMES
+
+pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
+
+WIDGET_ERROR = re.compile(r"Error displaying widget|Loading widget")
+PREDICTION = """
+from kvcore.lab import predict, progress_file
+predict("{}", "Is <a> stored?", ["yes", "no", "only if it is " + "very " * 60 + "small"])
+"""
+OTHER_WIDGETS = """
+import ipywidgets
+from kvcore.lab import Cluster, bucket_log, log_slider, player, show_widget, sweep
+from kvcore.viz.plots import display_png
+
+cluster = Cluster.sim(servers=3, seed=1)
+js = (await cluster.connect()).jetstream()
+await (await js.create_key_value(bucket="b", replicas=3)).put("a", b"1")
+display(player(cluster))
+log_slider(await bucket_log(js, "b"))
+show_widget(ipywidgets.interactive(lambda size=1: display_png("", f"size {size}")))
+ipywidgets.Button(description="my own")
+"""
+
+
+def open_new_notebook(lab):
+    path = lab.js(
+        """const contents = app.serviceManager.contents;
+        const {path} = await contents.newUntitled({type: 'notebook'});
+        const file = await contents.get(path);
+        file.content.metadata.kernelspec = {name: 'python3', display_name: 'Python 3'};
+        await contents.save(path, file);
+        return path;"""
+    )
+    lab.open(path)
+    return path
+
+
+def choose(lab, option):
+    lab.page.get_by_role("radio", name=option, exact=True).check()
+
+
+def take_screenshots(lab, folder, name):
+    for theme in THEMES:
+        lab.theme(theme)
+        lab.page.locator("#jupyterlab-splash").wait_for(state="detached")
+        lab.page.screenshot(path=folder / f"{name}-{theme}.png")
+
+
+def test_fresh_lesson_hides_prediction_code_and_explanation(lab, screenshots):
+    lab.open("build_1_store.ipynb")
+    lab.run("from kvcore.lab import predict")
+    lab.run_again("# Prediction:")
+    cell = lab.page.locator(".jp-Cell").filter(has=lab.page.locator(".kv-prediction"))
+    cell.evaluate("cell => cell.scrollIntoView({block: 'center'})")
+    cell.locator(".jp-InputPlaceholder").get_by_text("# Prediction:").wait_for()
+    assert not cell.locator(".cm-editor").is_visible()
+    explanation = lab.page.locator(".jp-MarkdownCell details").first
+    term = explanation.locator("p strong").first
+    term.wait_for(state="attached")
+    assert not term.is_visible()
+    explanation.locator("summary").click()
+    term.wait_for()
+    take_screenshots(lab, screenshots, "prediction")
+
+
+def test_prediction_is_labeled_wraps_and_works_by_keyboard(lab):
+    open_new_notebook(lab)
+    lab.run(PREDICTION.format("keyboard"))
+    group = lab.page.get_by_role("group", name="Is <a> stored?")
+    group.get_by_role("radio").first.press("ArrowDown")
+    group.locator("[data-state=saved]").wait_for()
+    short, _, long = (label.bounding_box() for label in group.locator("label").all())
+    assert long["height"] > short["height"]
+    assert lab.run("print(progress_file.prediction('keyboard'))") == "no\n"
+    lab.run("predict('keyboard', answer='yes')")
+    group.get_by_role("radio", name="yes", checked=True).wait_for()
+
+
+@pytest.mark.parametrize("ending", ["shutdown", "restartKernel"])
+def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
+    page = lab.page
+    path = open_new_notebook(lab)
+    lab.run(PREDICTION.format(ending))
+    choose(lab, "no")
+    page.locator("[data-state=saved]").wait_for()
+    lab.run(OTHER_WIDGETS)
+    page.locator(".widget-interact").get_by_role("slider").press("ArrowRight")
+    page.locator(".kv-still").get_by_alt_text("size 2").wait_for(state="attached")
+    page.locator(".kv-still:visible").first.wait_for(state="detached")
+    lab.start("await sweep(lambda seed: input(), seed=[1])")  # saved with its progress bar
+    page.locator(".jp-Stdin-input").wait_for()
+    lab.js("await lesson.context.save();")
+    page.locator(".jp-Stdin-input").press("Enter")
+    lab.finish()
+    assert page.locator(".kv-still").count() == 4
+
+    lab.js(f"await lesson.sessionContext.{ending}();")
+    choose(lab, "yes")
+    page.locator("[data-state=unconfirmed]").wait_for()
+    page.screenshot(path=screenshots / f"prediction-after-{ending}.png")
+
+    lab.js("lesson.dispose();")
+    lab.enter(*jupyter)
+    lab.open(path)
+    lab.js("await app.commands.execute('notebook:hide-all-cell-inputs');")
+    page.get_by_text("model not found").nth(5).wait_for(state="attached")
+    page.locator(".kv-still-note:visible").nth(4).wait_for()
+    prediction, player, slider, plot, _progress_bar = page.locator(".kv-still").all()
+    assert prediction.locator("li strong").inner_text() == "no"
+    assert player.get_by_role("img").is_visible()
+    assert slider.get_by_role("img").is_visible()
+    assert plot.get_by_alt_text("size 2").is_visible()
+    assert not any(error.is_visible() for error in page.get_by_text(WIDGET_ERROR).all())
+    assert lab.js("return lesson.model.getMetadata('widgets');") is None
+    take_screenshots(lab, screenshots, f"reopened-after-{ending}")
