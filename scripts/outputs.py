@@ -73,7 +73,7 @@ def clean(notebook: nbformat.NotebookNode) -> nbformat.NotebookNode:
 
 
 def create_client(notebook: nbformat.NotebookNode, **options: Any) -> NotebookClient:
-    """Return a client that treats the output of an `interact` callback as its cell's own."""
+    """Return a client that treats the output of an `interactive` callback as its cell's own."""
     client = NotebookClient(notebook, **options)
     # nbclient's Output widget sends on the socket that it is polling for the cell's reply. That can
     # consume ZeroMQ's edge-triggered wakeup, and the reply then waits until the cell's timeout.

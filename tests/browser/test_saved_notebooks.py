@@ -34,6 +34,9 @@ def open_new_notebook(lab):
         const {path} = await contents.newUntitled({type: 'notebook'});
         const file = await contents.get(path);
         file.content.metadata.kernelspec = {name: 'python3', display_name: 'Python 3'};
+        // As in a half-finished lesson, one cell is never run.
+        file.content.cells = [{cell_type: 'code', id: 'unrun', source: '', outputs: [],
+                               execution_count: null, metadata: {}}];
         await contents.save(path, file);
         return path;"""
     )
@@ -64,7 +67,7 @@ def test_fresh_lesson_hides_prediction_code_and_explanation(lab, screenshots):
     term = explanation.locator("p strong").first
     term.wait_for(state="attached")
     assert not term.is_visible()
-    explanation.locator("summary").click()
+    explanation.locator("summary").press("Space")
     term.wait_for()
     take_screenshots(lab, screenshots, "prediction")
 
@@ -108,7 +111,7 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     lab.js("lesson.dispose();")
     lab.enter(*jupyter)
     lab.open(path)
-    lab.js("await app.commands.execute('notebook:hide-all-cell-inputs');")
+    lab.js("await app.commands.execute('notebook:hide-all-cell-code');")
     page.get_by_text("model not found").nth(5).wait_for(state="attached")
     page.locator(".kv-still-note:visible").nth(4).wait_for()
     prediction, player, slider, plot, _progress_bar = page.locator(".kv-still").all()

@@ -1,6 +1,6 @@
 """The sliders of lessons 06 and 07 work at both ends of their ranges.
 
-`interact` shows an exception inside its widget, where nbval doesn't see it.
+`interactive` shows an exception inside its widget, where nbval doesn't see it.
 """
 
 import nbformat
@@ -24,7 +24,7 @@ def test_slider_limits_give_different_plots(lesson, cell_ids, callback):
     needed = {"cell-02", "plot-setup", *cell_ids}
     notebook.cells = [cell for cell in notebook.cells if cell.id in needed]
     for limit in ("min", "max"):
-        call = f"{callback}(*(slider.{limit} for slider in {callback}.widget.kwargs_widgets))"
+        call = f"{callback}(*(slider.{limit} for slider in controls.kwargs_widgets))"
         notebook.cells.append(nbformat.v4.new_code_cell(call))
 
     executed = run(notebook)
