@@ -3,8 +3,6 @@
 import os
 import re
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import cache
 from html import escape
 from pathlib import Path
@@ -117,22 +115,6 @@ def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
     if isinstance(widget, ipywidgets.interactive):
         widget.out.observe(lambda change: still.update(_extract_plots(change.new)), "outputs")
     return still
-
-
-@contextmanager
-def show_temporary_widget(widget: Any) -> Iterator[None]:
-    """Display a widget, such as a progress bar, and remove it at the end of the block."""
-    from IPython.display import display
-
-    view = display(_bundle_view(widget), raw=True, display_id=True)
-    # The notebook may be saved meanwhile. The still is sent as an update, which nbval ignores.
-    still = display({}, raw=True, display_id=True)
-    still.update(_bundle_still("", ""), raw=True)
-    try:
-        yield
-    finally:
-        view.update({}, raw=True)
-        still.update({}, raw=True)
 
 
 def show_html(html: str, text: str) -> None:

@@ -15,7 +15,7 @@ predict("{}", "Is <a> stored?", ["yes", "no", "only if it is " + "very " * 60 + 
 """
 OTHER_WIDGETS = """
 import ipywidgets
-from kvcore.lab import Cluster, bucket_log, log_slider, player, show_widget, sweep
+from kvcore.lab import Cluster, bucket_log, log_slider, player, show_widget
 from kvcore.viz.plots import display_png
 
 cluster = Cluster.sim(servers=3, seed=1)
@@ -96,12 +96,7 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     page.locator(".widget-interact").get_by_role("slider").press("ArrowRight")
     page.locator(".kv-still").get_by_alt_text("size 2").wait_for(state="attached")
     page.locator(".kv-still:visible").first.wait_for(state="detached")
-    lab.start("await sweep(lambda seed: input(), seed=[1])")  # saved with its progress bar
-    page.locator(".jp-Stdin-input").wait_for()
     lab.js("await lesson.context.save();")
-    page.locator(".jp-Stdin-input").press("Enter")
-    lab.finish()
-    assert page.locator(".kv-still").count() == 4
 
     lab.js(f"await lesson.sessionContext.{ending}();")
     choose(lab, "yes")
@@ -112,9 +107,9 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     lab.enter(*jupyter)
     lab.open(path)
     lab.js("await app.commands.execute('notebook:hide-all-cell-code');")
-    page.get_by_text("model not found").nth(5).wait_for(state="attached")
-    page.locator(".kv-still-note:visible").nth(4).wait_for()
-    prediction, player, slider, plot, _progress_bar = page.locator(".kv-still").all()
+    page.get_by_text("model not found").nth(4).wait_for(state="attached")
+    page.locator(".kv-still-note:visible").nth(3).wait_for()
+    prediction, player, slider, plot = page.locator(".kv-still").all()
     assert prediction.locator("li strong").inner_text() == "no"
     assert player.get_by_role("img").is_visible()
     assert slider.get_by_role("img").is_visible()
