@@ -25,7 +25,7 @@ PYTEST := $(BIN)/python -m pytest -q -n auto --dist loadgroup
 
 # What `make test-all` runs, by PART; `rest` is what `make test` leaves out.
 interop := tests/interop tests/differential tests/fuzz tests/durability tests/containers
-lessons := course tests/lessons tests/lab tests/browser tests/packaging
+lessons := course tests/lessons tests/lab tests/classroom tests/browser tests/packaging
 PART_interop := $(interop)
 PART_lessons := $(lessons)
 PART_core    := tests $(addprefix --ignore=,$(interop) $(lessons))
@@ -35,12 +35,14 @@ MARKS_rest   := and (slow or nats or docker or browser)
 PATHS         = $(or $(PART_$(PART)),$(error PART is core, interop or lessons))
 
 .PHONY: help lab fresh edit fleet site test test-all soak lint bench outputs tools clean
-.PHONY: install-course install-test constraints
+.PHONY: handout grade install-course install-grading install-test constraints
 .DEFAULT_GOAL := help
 
 help:
 	@echo "make lab                open the course in JupyterLab (WORK=your/folder, LAB_ARGS=--port=9999)"
 	@echo "make fresh LESSON=01    reset a lesson and keep a backup of your copy"
+	@echo "make handout            build the lessons for a class, without outputs, in build/handout"
+	@echo "make grade LESSON=03    grade submissions/ into grades.csv (options: GRADE_ARGS=--help)"
 	@echo "make test               run the fast tests, 3-5 minutes (LESSON=07: one lesson)"
 	@echo "make test-all           run all but the soak tests, 35-50 minutes on two cores; uses"
 	@echo "                        nats-server, Docker, Node and Chromium if available"
@@ -57,7 +59,7 @@ help:
 	@echo "make constraints        pin new dependencies; needs uv (UPGRADE=1: update every pin)"
 	@echo "make clean              remove .venv, .tools and caches; keep work/ and kvcore-data/"
 
-install-course install-test:
+install-course install-grading install-test:
 	@sh scripts/install.sh $(@:install-%=%) "$(PYTHON)" "$(VENV)" "$(CONSTRAINTS)"
 
 # One file for all platforms and Python 3.11 or later. Existing pins stay unless UPGRADE is set.
@@ -73,6 +75,15 @@ fresh: install-course
 
 edit: install-course
 	@exec $(BIN)/kvcore lab --edit "$(LESSON)" $(LAB_ARGS)
+
+HANDOUT     = build/handout
+SUBMISSIONS = submissions
+
+handout: install-course
+	@$(BIN)/kvcore handout "$(HANDOUT)" $(addprefix --lesson=,$(LESSON))
+
+grade: install-grading
+	@exec $(BIN)/kvcore grade "$(SUBMISSIONS)" $(addprefix --lesson=,$(LESSON)) $(GRADE_ARGS)
 
 fleet: install-course
 	@exec $(BIN)/python course/examples/fleet/fleet.py $(FLEET_ARGS)

@@ -1,6 +1,5 @@
 # conda env create -f environment.yml && conda activate kvcore && make lab VENV="$CONDA_PREFIX"
 # The same packages as pyproject.toml's course and test extras; a test holds the two equal.
-# Binder (repo2docker) reads this file too.
 name: kvcore
 channels:
   - conda-forge
@@ -43,6 +42,7 @@ dependencies:
       - libcst>=1.9
       - mutmut>=3.10,<3.11
       - nats-py>=2.16,<2.17   # conda-forge is some versions behind
+      - nbgrader>=0.9.5,<0.10
       - nkeys>=0.2.1,<0.3   # conda-forge has none
       - pdoc>=15
       - rocksdict>=0.3.29,<0.4   # conda-forge has none

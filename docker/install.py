@@ -23,6 +23,7 @@ USER = 10001
 MODULES = {  # extra -> its modules; "" is the base installation
     "": ("msgspec", "nats", "rich", "typer", "uvloop"),
     "rocksdb": ("rocksdict",),
+    "grading": ("nbgrader", "psutil"),
     "secure": ("bcrypt", "cryptography"),
     "course": (
         "anywidget",

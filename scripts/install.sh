@@ -1,7 +1,7 @@
 #!/bin/sh
 # Install this checkout into a virtual environment, unless it is up to date. The Makefile runs:
 #
-#   install.sh course|test PYTHON VENV CONSTRAINTS
+#   install.sh course|grading|test PYTHON VENV CONSTRAINTS
 #
 # An empty CONSTRAINTS selects the latest versions.
 set -eu
@@ -60,9 +60,12 @@ else
   set -- "$@" --upgrade
 fi
 
-extras=course
-[ "$profile" = course ] || extras=course,secure,test
-rm -f "$venv/.kvcore-course" "$venv/.kvcore-test"
+case $profile in
+  course) extras=course ;;
+  grading) extras=course,grading ;;
+  *) extras=course,grading,secure,test ;;
+esac
+rm -f "$venv/.kvcore-course" "$venv/.kvcore-grading" "$venv/.kvcore-test"
 "$@" -e ".[$extras]"
 # Other users of a shared checkout cannot write bytecode, so compile it for them.
 [ ! -w kvcore ] || "$venv/bin/python" -m compileall -q kvcore

@@ -13,6 +13,7 @@ from typing import Annotated
 import typer
 
 from kvcore import __version__
+from kvcore.cli.classroom import grade_class, write_handout
 from kvcore.cli.cluster import cluster
 from kvcore.cli.copy import copy
 from kvcore.cli.lab import open_lab
@@ -30,6 +31,8 @@ _cli = typer.Typer(
 )
 _cli.add_typer(cluster)
 _cli.command("lab", context_settings={"ignore_unknown_options": True})(open_lab)
+_cli.command("handout")(write_handout)
+_cli.command("grade")(grade_class)
 _PASSTHROUGH_SETTINGS = {
     "allow_extra_args": True,
     "ignore_unknown_options": True,

@@ -121,6 +121,7 @@ def _build_environment() -> dict[str, str]:
     environment = dict(os.environ)
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # cached bytecode makes kernels start faster
     first_entries = {
+        # Among other settings, this disables the extensions that the grading extra installs.
         "JUPYTER_CONFIG_PATH": COURSE / "jupyter",
         # The course's kernelspec overrides any `python3` kernelspec of the user's. It puts the
         # notebook's folder last on the module path, where it cannot shadow an installed module.

@@ -88,8 +88,12 @@ def grade_quiz(
     if not isinstance(answers, Mapping):
         return not_yet(f"{name} is a {type(answers).__name__}", "a dict with one answer per key")
     missing = [key for key in questions if key not in answers]
+    right_count = sum(
+        key in answers and question.is_right(answers[key]) for key, question in questions.items()
+    )
+    score = (right_count, len(questions))
     if missing:
-        return not_yet(f"{name} has no {', '.join(missing)}", "one answer per key")
+        return not_yet(f"{name} has no {', '.join(missing)}", "one answer per key", score=score)
     for key, question in questions.items():
         value = answers[key]
         if question.choices and not any(
@@ -98,10 +102,12 @@ def grade_quiz(
             required = "one of " + ", ".join(repr(choice) for choice in question.choices)
             if value in map(str, question.choices):
                 required += ", without quotes"
-            return not_yet(f"{key}: {short_repr(value)}", required)
+            return not_yet(f"{key}: {short_repr(value)}", required, score=score)
         if not question.is_right(value):
             required = question.required or "what the cluster shows when you try it"
-            return not_yet(f"{key}: {short_repr(value)}", required, hint=question.hint_for(value))
+            return not_yet(
+                f"{key}: {short_repr(value)}", required, hint=question.hint_for(value), score=score
+            )
     right = f"{len(questions)} of {len(questions)}"
     return passed(f"{right}. {takeaway}" if takeaway else right)
 

@@ -55,7 +55,7 @@ def test_lab_installs_only_the_pinned_course_extra(checkout):
 
 def test_tests_add_their_dependencies_once(checkout):
     make(checkout, "lab")
-    assert "-e .[course,secure,test]\n" in make(checkout, "test")
+    assert "-e .[course,grading,secure,test]\n" in make(checkout, "test")
     assert "pip install" not in make(checkout, "lab", "test")
 
 

@@ -1,0 +1,146 @@
+"""Score answers inside a submission's kernel. nbgrader's test cells call `score`.
+
+This withholds credit for shortcuts such as `Store = use("b1b", Store)`. It shares a process with
+the student's code, so it is no defense against deliberate tampering.
+"""
+
+import ast
+import linecache
+import operator
+import os
+import sys
+from collections.abc import Mapping
+
+import kvcore.lab
+from kvcore.lab.answers import right_answers
+from kvcore.lab.exercise import Exercise, get, grade
+from kvcore.lab.exercise_modules import import_exercise
+from kvcore.lab.feedback import VerdictStatus
+
+
+class InconclusiveCheckError(Exception):
+    """A check returned UNKNOWN, so the instructor should look at the answer."""
+
+
+class AnswerScorer:
+    """Scores a notebook's answers, and replaces its `check` and `use`."""
+
+    def __init__(self, exercise_ids: list[str], extra_seeds: list[int], student: str) -> None:
+        self._extra_seeds = extra_seeds
+        self._student = student
+        self._pending: dict[str, list[tuple[object, ...]]] = {key: [] for key in exercise_ids}
+        self._passing: dict[str, tuple[object, ...]] = {}
+        self._called_references: set[str] = set()
+
+    def check(self, exercise_id: str, *answers: object, **_options: object) -> bool:
+        """Queue answers for scoring, in case the notebook has renamed or later rebinds them."""
+        names = get(exercise_id).names
+        for other_id, pending in self._pending.items():
+            # The exercises of a build lesson share one class.
+            is_match = get(other_id).names == names and len(answers) == len(names)
+            if is_match and not any(_are_identical(answers, queued) for queued in pending):
+                pending.append(answers)
+        return True
+
+    def use(self, exercise_id: str, *answers: object) -> object:
+        """Return passing answers unchanged, and otherwise a reference that reports its calls."""
+        task = get(exercise_id)
+        self.check(exercise_id, *answers)
+        if self._score_answers(task, answers) == 1:
+            return task.learner(answers)
+        # Plain values cannot report that they were used, so they are withheld.
+        pairs = zip(self._load_traced_reference(task), answers, strict=True)
+        return task.learner(tuple(part if callable(part) else own for part, own in pairs))
+
+    def score(self, exercise_id: str, namespace: Mapping[str, object]) -> float:
+        """Return the best score, from 0 to 1, of the queued answers and those in `namespace`.
+
+        Raises:
+            InconclusiveCheckError: A check was inconclusive, and no answer earned credit.
+        """
+        task = get(exercise_id)
+        if all(name in namespace for name in task.names):
+            self.check(exercise_id, *(namespace[name] for name in task.names))
+        candidates, self._pending[exercise_id] = self._pending[exercise_id], []
+        scores = [self._score_answers(task, answers) for answers in candidates]
+        if None in scores and not any(scores):
+            raise InconclusiveCheckError(exercise_id)
+        return max(filter(None, scores), default=0.0)
+
+    def _score_answers(self, task: Exercise, answers: tuple[object, ...]) -> float | None:
+        if _are_identical(answers, self._passing.get(task.id, ())):
+            return 1.0
+        if any(map(_is_course_code, answers)):
+            print(f"{task.id}: no credit for the course's own code")
+            return 0.0
+        os.environ["KVCOURSE_STUDENT"] = self._student  # the notebook may have changed it
+        self._called_references.clear()
+        # The default seeds always run, because they are known to expose the common mistakes.
+        seeds = dict.fromkeys([*range(1, task.seeds + 1), *self._extra_seeds])
+        result = grade(task.id, tuple(map(_fill_unanswered, answers)), seeds)
+        # A later exercise's reference may solve this one too. Earlier ones may be built upon.
+        if any(called >= task.id for called in self._called_references):
+            print(f"{task.id}: no credit for an answer that calls the reference solution")
+            return 0.0
+        print(result.text)
+        if result:
+            self._passing[task.id] = answers
+            return 1.0
+        if result.verdict.status is VerdictStatus.UNKNOWN:
+            return None
+        passed_count, total_count = result.verdict.score or (0, 1)
+        return min(passed_count, total_count - 1) / total_count
+
+    def _load_traced_reference(self, task: Exercise) -> list[object]:
+        source, file = right_answers(task.id)[0].source, f"<reference of {task.id}>"
+        linecache.cache[file] = (len(source), None, source.splitlines(keepends=True), file)
+        tree = ast.parse(source)
+        for node in ast.walk(tree):
+            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+                call = ast.Call(ast.Name("_report_call", ast.Load()), [], [])
+                node.body.insert(0, ast.Expr(call))
+        namespace: dict[str, object] = {
+            "__name__": import_exercise(task.id).__name__,
+            "_report_call": lambda: self._called_references.add(task.id),
+        }
+        exec(compile(ast.fix_missing_locations(tree), file, "exec"), namespace)  # noqa: S102
+        return [namespace[name] for name in task.names]
+
+
+def _are_identical(first: tuple[object, ...], second: tuple[object, ...]) -> bool:
+    return len(first) == len(second) and all(map(operator.is_, first, second))
+
+
+def _is_course_code(answer: object) -> bool:
+    """Return whether an answer consists only of functions and classes that the course provides."""
+    if isinstance(answer, Mapping):
+        answer = list(answer.values())
+    if isinstance(answer, list | tuple):
+        return bool(answer) and all(map(_is_course_code, answer))
+    module = str(getattr(answer, "__module__", ""))
+    return callable(answer) and module.startswith(("kvcore.", "course."))
+
+
+def _fill_unanswered(answer: object) -> object:
+    """Turn the gaps in a partly answered quiz into wrong answers, so that the rest can count."""
+    if not isinstance(answer, Mapping):
+        return answer
+    if all(value is ... or callable(value) for value in answer.values()):
+        return answer
+    return {key: "unanswered" if value is ... else value for key, value in answer.items()}
+
+
+_scorer: AnswerScorer
+
+
+def install(exercise_ids: list[str], extra_seeds: list[int], student: str) -> None:
+    """Prepare this kernel for grading, before the notebook imports `check` and `use`."""
+    global _scorer  # noqa: PLW0603 - outside the notebook's namespace, which `%reset` clears
+    _scorer = AnswerScorer(exercise_ids, extra_seeds, student)
+    for module in (kvcore.lab, sys.modules[kvcore.lab.use.__module__]):
+        vars(module).update(check=_scorer.check, use=_scorer.use)
+
+
+def score(exercise_id: str) -> float:
+    """Return the notebook's current score for an exercise, from 0 to 1."""
+    return _scorer.score(exercise_id, vars(sys.modules["__main__"]))

@@ -1,0 +1,87 @@
+"""Which answers earn credit. These tests need no kernel."""
+
+import os
+
+import pytest
+
+from kvcore.classroom import scoring
+from kvcore.lab.answers import right_answers
+from kvcore.lab.exercise import get
+from kvcore.lab.exercise_modules import list_exercise_ids
+from kvcore.lab.feedback import CheckResult, unknown
+
+
+@pytest.fixture
+def scorer(monkeypatch):
+    monkeypatch.setenv("KVCOURSE_STUDENT", "someone else")
+    ids = [key for key in list_exercise_ids() if key.startswith(("00", "b1"))]
+    return scoring.AnswerScorer(ids, [1234], "ada")
+
+
+def write_solution(exercise_id):
+    namespace = {"__name__": "__main__"}
+    exec(right_answers(exercise_id)[0].source, namespace)
+    return namespace
+
+
+@pytest.mark.parametrize("wrap", [lambda store: store, lambda store: type("Store", (store,), {})])
+def test_reference_earns_nothing(scorer, wrap):
+    namespace = {"Store": wrap(scorer.use("b1b", ...))}
+    assert [scorer.score(key, namespace) for key in ("b1a", "b1b")] == [0, 0]
+
+
+def test_imported_solution_earns_nothing(scorer):
+    assert scorer.score("b1b", right_answers("b1b")[0].parts) == 0
+
+
+def test_quiz_reference_earns_nothing(scorer):
+    assert scorer.score("00c", {"after_crash": dict(scorer.use("00c", {}))}) == 0
+
+
+def test_own_answer_keeps_credit_through_use(scorer):
+    store = write_solution("b1b")["Store"]
+    assert scorer.use("b1b", store) is store
+    assert scorer.score("b1b", {"Store": store}) == 1
+
+
+def test_own_answer_keeps_credit_when_use_replaces_it(scorer):
+    namespace = {"Store": scorer.use("b1b", write_solution("b1a")["Store"])}
+    assert scorer.score("b1a", namespace) == 1
+    assert scorer.score("b1b", namespace) < 1
+
+
+def test_own_answer_counts_after_trying_the_reference(scorer):
+    scorer.use("b1b", ...)()
+    assert scorer.score("b1b", write_solution("b1b")) == 1
+
+
+def test_answer_may_build_on_earlier_reference(scorer):
+    class Store(write_solution("b1b")["Store"]):
+        __init__ = scorer.use("b1a", ...).__init__
+
+    assert [scorer.score(key, {"Store": Store}) for key in ("b1a", "b1b")] == [0, 1]
+
+
+def test_answer_counts_under_another_name(scorer):
+    scorer.check("b1a", write_solution("b1a")["Store"])
+    assert scorer.score("b1a", {}) == 1
+
+
+@pytest.mark.parametrize("first_answer", [..., "lost", None])
+def test_quiz_earns_credit_per_question(scorer, first_answer):
+    answers = write_solution("00c")["after_crash"]
+    answers[next(iter(answers))] = first_answer
+    assert scorer.score("00c", {"after_crash": answers}) == (len(answers) - 1) / len(answers)
+
+
+def test_check_gets_instructors_seeds_and_student_id(scorer, monkeypatch):
+    calls = []
+
+    def record_call(exercise_id, answers, seeds):
+        calls.append((list(seeds), os.environ["KVCOURSE_STUDENT"]))
+        return CheckResult(exercise_id, unknown("busy"), "", "")
+
+    monkeypatch.setattr(scoring, "grade", record_call)
+    with pytest.raises(scoring.InconclusiveCheckError):
+        scorer.score("b1a", write_solution("b1a"))
+    assert calls == [([*range(1, get("b1a").seeds + 1), 1234], "ada")]
