@@ -58,6 +58,8 @@ is never compacted, and the membership never changes.
 """
 
 from collections.abc import Callable
+from math import ceil, isfinite
+from numbers import Real
 from random import Random
 from typing import NamedTuple, Protocol, TypeAlias
 
@@ -246,10 +248,10 @@ class CustomRaft(Raft):
         if self._consensus is None:
             return None
         with custom_code(NotLeader):
-            deadline = self._consensus.deadline()
-        if not isinstance(deadline, int):
+            deadline: object = self._consensus.deadline()
+        if not isinstance(deadline, int | Real) or not isfinite(deadline):
             raise CustomCodeError(f"deadline() returned {deadline!r}, not a time in nanoseconds")
-        return deadline
+        return ceil(deadline)  # Rounding down would call `on_timer` before it is due.
 
     def on_timer(self, now: Nanos) -> None:
         """Call the custom class's `on_timer` if its deadline has passed."""
@@ -292,6 +294,7 @@ class CustomRaft(Raft):
 
     def ready(self) -> Ready | None:
         """Return the new data to persist, send and apply, or None if there is none."""
+        was_leader = self.role is Role.LEADER
         if self._consensus is not None:
             with custom_code(NotLeader):
                 output, leader = self._consensus.ready(), self._consensus.leader
@@ -299,6 +302,8 @@ class CustomRaft(Raft):
                 raise CustomCodeError(f"ready() returned {output!r}, not an Output")
             self._apply_output(output, leader)
         ready = next_ready(self._member)
+        if ready is None and self.role is Role.LEADER and not was_leader:
+            return self.ready()  # Collect the no-op that `_update_role` has just proposed.
         self._outputs = 0 if ready is None else self._outputs + 1
         if self._outputs > _MAX_OUTPUTS:
             raise CustomCodeError(
@@ -327,6 +332,8 @@ class CustomRaft(Raft):
         match addressed:
             case (str(to), message) if to in others and isinstance(message, _MESSAGES):
                 _check_fields(message)
+                if message.sender != self._member.state.server:
+                    raise CustomCodeError(f"`sender` is {message.sender!r}, not this server's name")
                 self._member.outbox_after_sync.append((to, _coerce_flags(message)))
             case _:
                 text = f"`messages` has {addressed!r}, not (another server, message)"

@@ -121,6 +121,7 @@ def test_follower_rejects_proposal_with_leader_hint(adapter):
         (Output(messages=(("n1", VOTE_REQUEST),)), "not \\(another server, message\\)"),
         (Output(messages=(("n2", RequestVote("n1", 2, -1, 1)),)), "`last_index` is -1"),
         (Output(messages=(("n2", AppendEntries("n1", 2, 1, 1, b"x")),)), "`entries` is b'x'"),
+        (Output(messages=(("n2", RequestVote("n2", 2, 1, 1)),)), "`sender` is 'n2'"),
         (None, "ready\\(\\) returned None, not an Output"),
     ],
 )
@@ -173,3 +174,25 @@ def test_flag_that_is_not_a_bool_reaches_the_peer_as_one(adapter, flag):
     ready = raft.ready()
     ((_, message),) = (*ready.send_now, *ready.send_after_persist)
     assert decode_message(encode_message(message)).is_granted is bool(flag)
+
+
+def test_no_op_is_collected_when_winning_produces_no_other_output(adapter):
+    raft, scripted = adapter
+    scripted.outputs = [Output(HardState(2, "n1"))]
+    raft.on_persisted(raft.ready().number)
+    scripted.leader = "n1"
+    assert raft.ready().entries == (new_entry(2, 2, b""),)
+
+
+def test_float_deadline_is_rounded_up(adapter):
+    raft, scripted = adapter
+    scripted.timer = 10.2
+    assert raft.deadline() == 11
+
+
+@pytest.mark.parametrize("deadline", [None, "10", float("inf"), float("nan")])
+def test_rejects_deadline_that_is_not_a_finite_number(adapter, deadline):
+    raft, scripted = adapter
+    scripted.timer = deadline
+    with pytest.raises(CustomCodeError, match="deadline"):
+        raft.deadline()
