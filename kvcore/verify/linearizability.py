@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from kvcore.limits import Nanos
 from kvcore.sim.operations import History, Operation
 from kvcore.structs import FrozenStruct
+from kvcore.verify.shrinking import remove_unneeded
 
 Validity: TypeAlias = Literal["valid", "invalid", "unknown"]
 
@@ -373,26 +374,19 @@ def _minimize_counterexample(
     key_operations = [op for op in operations if op.key == search.key and op.began <= latest_start]
     if failed_search := _search(key_operations, _PART_STEPS_COUNT)[1]:
         operations, search = key_operations, failed_search
+
+    def search_part(part: list[Operation]) -> _KeySearch | None:
+        return _search(_with_others_unknown(operations, part), _PART_STEPS_COUNT)[1]
+
     needed = [op for op in operations if op.result == "ok"]
     count = _FIRST_PART_COUNT
     while count < len(needed):
         part = needed[-count:]
-        if failed_search := _search(_with_others_unknown(operations, part), _PART_STEPS_COUNT)[1]:
+        if failed_search := search_part(part):
             needed, search = part, failed_search
         count *= 2
     needed.sort(key=_is_write)  # remove reads first, because writes are more informative
-    size = len(needed)
-    while size:
-        index = 0
-        while index < len(needed):
-            part = needed[:index] + needed[index + size :]
-            if failed_search := _search(_with_others_unknown(operations, part), _PART_STEPS_COUNT)[
-                1
-            ]:
-                needed, search = part, failed_search
-            else:
-                index += size
-        size //= 2
+    needed, search = remove_unneeded(needed, search, search_part)
     return sorted(needed, key=_start_time), search
 
 

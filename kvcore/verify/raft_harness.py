@@ -36,7 +36,7 @@ from kvcore.raft.state import (
     recover_state,
 )
 from kvcore.verify.harness_server import Addressed, DiskImage, HarnessServer
-from kvcore.verify.invariants import Invariants
+from kvcore.verify.invariants import Invariants, InvariantViolated
 from kvcore.verify.model_checker import describe_message
 
 _START_NS = SECOND_NS  # Not zero, which would hide a deadline that ignores the start time.
@@ -44,11 +44,16 @@ _NO_DEADLINE = 1 << 62
 _MAX_EXCHANGED = 300
 _MAX_DELIVERED = 10_000
 _MAX_IDLE_TIMERS = 1000
+_MAX_CUSTOM_TIMEOUT_NS = 5 * SECOND_NS  # A custom class does not declare its election timeout.
 _MAX_ELECTIONS, _MAX_CUSTOM_ELECTIONS = 4, 12
 
 
 class NotElectedError(AssertionError):
     """A candidate did not win a majority."""
+
+
+class NoMessageError(AssertionError):
+    """The message to deliver is not in flight."""
 
 
 class LivelockError(AssertionError):
@@ -167,6 +172,21 @@ class RaftHarness:
         """The virtual time since the group started, in seconds."""
         return (self.now - _START_NS) / SECOND_NS
 
+    def check_commit_quorum(self, name: str) -> None:
+        """Raise `InvariantViolated` unless a majority has synced a server's last committed entry.
+
+        This detects a premature commit at once, without waiting for a leader that lacks the entry.
+        It assumes fixed membership and logs that are neither compacted nor lost.
+        """
+        commit = self[name].commit
+        entry = self.state(name).log.slice(commit - 1, commit)
+        count = sum(s.synced.log[commit - 1 : commit] == entry for s in self.servers.values())
+        if 2 * count <= len(self.names):
+            evidence = (
+                f"{name} commits entry {commit}, stored on {count} of {len(self.names)} servers"
+            )
+            raise InvariantViolated("Commit Quorum", evidence)
+
     # Clients
 
     def propose(self, name: str, *commands: bytes) -> int:
@@ -200,12 +220,20 @@ class RaftHarness:
         """Return the messages in flight from one server to another, oldest first."""
         return [m for recipient, m in self.in_flight if recipient == to and m.sender == sender]
 
-    def deliver(self, sender: str, to: str, *, duplicate: bool = False) -> Message:
-        """Deliver and return the oldest message on a link. `duplicate` leaves a copy in flight."""
-        messages = self.pending(sender, to)
-        assert messages, f"no message is in flight from {sender} to {to}"
-        self.deliver_at(self.in_flight.index((to, messages[0])), duplicate=duplicate)
-        return messages[0]
+    def deliver(self, sender: str, to: str, *, skip: int = 0, duplicate: bool = False) -> Message:
+        """Deliver and return the oldest message on a link, or the one that follows `skip` others.
+
+        `duplicate` leaves a copy in flight. Raises `NoMessageError`.
+        """
+        link = [
+            i for i, (name, m) in enumerate(self.in_flight) if name == to and m.sender == sender
+        ]
+        if skip >= len(link):
+            amount = f"too few messages to skip {skip} are" if link else "no message is"
+            raise NoMessageError(f"{amount} in flight from {sender} to {to}")
+        _, message = self.in_flight[link[skip]]
+        self.deliver_at(link[skip], duplicate=duplicate)
+        return message
 
     def deliver_at(self, position: int, *, duplicate: bool = False) -> None:
         """Deliver `in_flight[position]`. `duplicate` leaves a copy in flight."""
@@ -302,7 +330,8 @@ class RaftHarness:
 
     def expire_leases(self) -> None:
         """Advance the clock, firing no timer, until no server rejects votes to protect a leader."""
-        self.now += self._timers[2] + MILLISECOND_NS
+        is_custom = any(self._classes.values())
+        self.now += (_MAX_CUSTOM_TIMEOUT_NS if is_custom else self._timers[2]) + MILLISECOND_NS
 
     # Elections and replication
 
@@ -326,6 +355,8 @@ class RaftHarness:
             if not is_custom:
                 self.expire_leases()
             self.start_election(name)
+            if is_custom and not self.in_flight:
+                break  # The class does not campaign, so retrying is futile.
             for voter, _ in product(voters, range(2)):  # A reply may prompt a second request.
                 if self.pending(name, voter) and not self.is_leader(name):
                     self.deliver(name, voter)

@@ -1,0 +1,33 @@
+"""Delta debugging: remove the parts of a failing input that the failure does not need."""
+
+from collections.abc import Callable
+from typing import TypeVar
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+
+def remove_unneeded(
+    items: list[Item], failure: Result, rerun: Callable[[list[Item]], Result | None]
+) -> tuple[list[Item], Result]:
+    """Try removing halves, quarters and finally single items, as long as the rest still fails.
+
+    Args:
+        items: The failing input.
+        failure: The result for that input.
+        rerun: Returns the failure for a shorter input, or None if it passes.
+
+    Returns:
+        The remaining items and their failure.
+    """
+    size = len(items)
+    while size:
+        start = 0
+        while start < len(items):
+            shorter = items[:start] + items[start + size :]
+            if (result := rerun(shorter)) is not None:
+                items, failure = shorter, result
+            else:
+                start += size
+        size //= 2
+    return items, failure
