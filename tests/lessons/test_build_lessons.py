@@ -2,16 +2,23 @@
 
 import pytest
 
+from course.exercises.build3_replication.parts import FixedLeader
+from course.exercises.build4_elections.c_stable_leader import ElectionsRandomTimeout
+from course.exercises.build4_elections.replica import Replica
+from course.exercises.build5_raft import a_full_raft
 from course.exercises.build5_raft.experiments import NaiveRaft, save_class
-from course.exercises.build5_raft.fault_runs import run_next_seeds
+from course.exercises.build5_raft.fault_runs import hash_class, run_next_seeds
 from kvcore.jetstream.stream.kvcore_store import KvcoreStore
 from kvcore.lab import progress, progress_file
 from kvcore.lab.answers import right_answers
 from kvcore.lab.exercise import grade
 from kvcore.limits import MILLISECOND_NS
+from kvcore.raft.custom import AppendEntries, NotLeader, Output, RequestVote
 from kvcore.raft.kvcore_raft import KvcoreRaft
 from kvcore.server.load_class import load_class
 from kvcore.storage.kvcore_log import KvcoreLog
+from kvcore.verify.invariants import InvariantViolated
+from kvcore.verify.raft_harness import RaftHarness
 
 
 @pytest.fixture(autouse=True)
@@ -64,13 +71,14 @@ def test_a_class_is_saved_where_the_notebooks_are_and_can_be_loaded(progress_dir
         ("b1b", KvcoreStore),
         ("b2a", KvcoreLog),
         ("b2b", KvcoreLog),
-        ("b5a", KvcoreRaft),
+        pytest.param("b5a", KvcoreRaft, marks=pytest.mark.slow),
     ],
 )
 def test_kvcore_implementations_pass_checks(exercise, own):
     assert grade(exercise, (own,), [1, 2], timeout_factor=20).text.startswith("✓ PASS")
 
 
+@pytest.mark.slow
 def test_polling_raft_implementation_passes():
     class MyRaft(load_reference_raft()):
         def __init__(self, start):
@@ -93,3 +101,122 @@ def test_polling_raft_implementation_passes():
 def test_solutions_pass_fault_runs(place):
     answer = right_answers("b5a")[place].parts["MyRaft"]
     assert run_next_seeds(answer, 12) is None
+
+
+class FloatTimeout:
+    def reset_timer(self, now):
+        self.timer = now + self.rng.uniform(3e8, 6e8)
+
+
+class StickyFollower:
+    """Ignores candidates for the minimum election timeout after a heartbeat (Raft §6)."""
+
+    lease_end = 0
+
+    def step(self, message, now):
+        if isinstance(message, AppendEntries) and message.term >= self.term:
+            self.lease_end = now + 300 * MILLISECOND_NS
+        if not isinstance(message, RequestVote) or now >= self.lease_end:
+            super().step(message, now)
+
+
+class StickyLeader(StickyFollower):
+    def step(self, message, now):
+        if not isinstance(message, RequestVote) or self.leader != self.me:
+            super().step(message, now)
+
+
+@pytest.mark.parametrize("style", [FloatTimeout, StickyFollower, StickyLeader])
+@pytest.mark.parametrize(
+    "exercise", ["b4a", "b4b", "b4c", pytest.param("b5a", marks=pytest.mark.slow)]
+)
+def test_accepts_correct_election_styles(exercise, style):
+    base = load_reference_raft() if exercise == "b5a" else ElectionsRandomTimeout
+    result = grade(exercise, (type("Styled", (style, base), {}),), [1], timeout_factor=20)
+    assert result, result.text
+
+
+def ignore_event(self, *event):
+    self.last_event = event
+
+
+class IdleReplication(FixedLeader):
+    send_entries = on_append = on_append_reply = ignore_event
+
+
+class IdleElections(Replica):
+    become_follower = on_request_vote = on_vote_reply = election_timeout = ignore_event
+    on_timeout = Replica.reset_timer
+
+
+class IdleRaft:
+    leader, timer = "", 0
+    __init__ = step = ignore_event
+
+    def on_timer(self, now):
+        self.timer = now + 400 * MILLISECOND_NS
+
+    def deadline(self):
+        return self.timer
+
+    def propose(self, command):
+        raise NotLeader
+
+    def ready(self):
+        return Output()
+
+
+@pytest.mark.parametrize("exercise", ["b3a", "b3b", "b3c", "b4a", "b4b", "b4c", "b5a"])
+def test_class_that_does_nothing_earns_nothing(exercise):
+    idle = {"b3": IdleReplication, "b4": IdleElections, "b5": IdleRaft}[exercise[:2]]
+    assert grade(exercise, (idle,), timeout_factor=20).verdict.score[0] == 0
+
+
+def test_exception_fails_only_the_schedules_that_raise_it():
+    class RaisesWithTwoServers(load_reference_raft()):
+        def campaign(self, now):
+            self.second_peer = self.others[1]
+            super().campaign(now)
+
+    verdict = grade("b5a", (RaisesWithTwoServers,), timeout_factor=20).verdict
+    count, total = verdict.score
+    assert (verdict.hint, total - count) == ("error", 2)  # one schedule, and the walks
+    assert verdict.diagram().alt
+
+
+@pytest.mark.slow
+def test_trace_of_failing_walk_ends_with_code_that_replays_it():
+    raft = a_full_raft.RaftCandidateVotesForRival
+    verdict = grade("b5a", (raft,), timeout_factor=20).verdict
+    script = "\n".join(verdict.trace[verdict.trace.index("") :])
+    with pytest.raises(InvariantViolated) as raised:
+        exec(script, {"RaftHarness": RaftHarness, raft.__name__: raft})
+    assert str(raised.value) == verdict.observed
+
+
+CELL = """
+TIMEOUTS = {"shortest": 300}
+def quorum(size=3): return size // 2
+class Base:
+    def deadline(self): return 70
+class MyRaft(Base):
+    BEAT = 50
+    @property
+    def last(self): return 90
+    def step(self): return [quorum() + TIMEOUTS[key] for key in super().keys()]
+"""
+
+
+def hash_cell(source):
+    namespace = {"__name__": "__main__"}
+    exec(source, namespace)
+    return hash_class(namespace["MyRaft"])
+
+
+@pytest.mark.parametrize("number", ["300", "=3", "// 2", "70", "50", "90"])
+def test_version_covers_constants_helpers_and_base_classes(number):
+    assert hash_cell(CELL.replace(number, number + "0")) != hash_cell(CELL)
+
+
+def test_version_ignores_comments_and_unrelated_variables():
+    assert hash_cell("# A comment.\nkeys = 1\n" + CELL) == hash_cell(CELL)

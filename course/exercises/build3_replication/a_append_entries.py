@@ -5,7 +5,11 @@ from typing import Any
 
 from course.exercises.build3_replication.parts import FixedLeader
 from course.exercises.build3_replication.reference import Reference
-from course.exercises.build3_replication.run_schedule import expect, run_schedule
+from course.exercises.build3_replication.run_schedule import (
+    Schedule,
+    expect,
+    run_schedules,
+)
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, passed
@@ -37,13 +41,8 @@ from kvcore.verify.raft_harness import RaftHarness
 )
 def check(replication: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Test the class as leader and as follower, each against the reference implementation."""
-    for seed in seeds:
-        for schedule in (_check_leader, _check_follower):
-            if (
-                verdict := run_schedule(schedule, replication, seed, "violates_interface")
-            ) is not None:
-                return verdict
-    return passed("works as leader and as follower with the reference implementation")
+    failure = run_schedules(SCHEDULES, replication, seeds)
+    return failure or passed("works as leader and as follower with the reference implementation")
 
 
 def _check_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -117,6 +116,10 @@ def _check_follower(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarn
     commands = " and ".join(group.commands("b")) or "nothing"
     expect(commands == "x=1 and y=2", f"b has {commands}", "x=1 and y=2", "skips_entries")
 
+
+SCHEDULES: dict[Schedule, str] = dict.fromkeys(
+    (_check_leader, _check_follower), "violates_interface"
+)
 
 # Solutions, which `reveal` prints.
 

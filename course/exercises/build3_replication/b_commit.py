@@ -5,7 +5,11 @@ from typing import Any
 
 from course.exercises.build3_replication.parts import FixedLeader
 from course.exercises.build3_replication.reference import Reference
-from course.exercises.build3_replication.run_schedule import expect, run_schedule
+from course.exercises.build3_replication.run_schedule import (
+    Schedule,
+    expect,
+    run_schedules,
+)
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, passed
@@ -38,11 +42,10 @@ from kvcore.verify.raft_harness import RaftHarness
 )
 def check(replication: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Deliver an entry to one follower at a time, in groups of two to five."""
-    for seed in seeds:
-        for schedule, hint in SCHEDULES.items():
-            if (verdict := run_schedule(schedule, replication, seed, hint)) is not None:
-                return verdict
-    return passed("groups of 2, 3, 4 and 5 commit an entry exactly when a majority has it")
+    failure = run_schedules(SCHEDULES, replication, seeds)
+    return failure or passed(
+        "groups of 2, 3, 4 and 5 commit an entry exactly when a majority has it"
+    )
 
 
 def _check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -113,13 +116,15 @@ def _check_commit_within_log(factory: Callable[..., Any], seed: int) -> Iterator
     group.inject("b", late)
     commit = group.consensus("b").commit
     last = first.previous_index + 1
+    has_entry = group.state("b").log.last_index == last
+    expect(has_entry, f"b does not append entry {last}", "it appends it", "violates_interface")
     observed = f"b has the entries up to {last}, the leader says commit={late.commit}"
     expect(
         commit <= last, f"{observed}, and b's commit is {commit}", f"{last}", "commits_beyond_log"
     )
 
 
-SCHEDULES = {
+SCHEDULES: dict[Schedule, str] = {
     _check_majority_commit: "violates_interface",
     _check_follower_commit: "violates_interface",
     _check_commit_within_log: "commits_beyond_log",

@@ -3,9 +3,16 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from course.exercises.build3_replication import a_append_entries, b_commit
 from course.exercises.build3_replication.parts import FixedLeader
 from course.exercises.build3_replication.reference import Reference
-from course.exercises.build3_replication.run_schedule import expect, run_schedule
+from course.exercises.build3_replication.run_schedule import (
+    WALK_HINT,
+    Schedule,
+    combine_schedules,
+    expect,
+    run_schedules,
+)
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, passed
@@ -32,16 +39,17 @@ from kvcore.verify.raft_harness import RaftHarness
         "match_index_decreases": "A delayed reply has a lower index. Does the follower really have fewer entries now?",
         "commit_index_decreases": "A committed entry stays committed. Neither a delayed message nor the first reply after a restart may lower the commit index.",
         "replicas_never_converge": "Once messages stop being lost, every replica should catch up quickly.",
+        "breaks_earlier_step": "This rule is from an earlier step. Run the checks b3a and b3b again for a specific hint.",
+        "fails_random_walk": WALK_HINT,
     },
     compare="One tracks a next index per follower. The other resends everything after the match index until a newer reply arrives.",
 )
 def check(replication: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
-    """Run one schedule per kind of fault, then one with random message loss and restarts."""
-    for seed in seeds:
-        for schedule, hint in SCHEDULES.items():
-            if (verdict := run_schedule(schedule, replication, seed, hint)) is not None:
-                return verdict
-    return passed("handles lost, delayed and duplicated messages, restarts, and 8 random runs")
+    """Run one schedule per kind of fault, then those of the earlier steps, then random walks."""
+    failure = run_schedules(SCHEDULES, replication, seeds, walks=4, elections=False)
+    return failure or passed(
+        "handles lost, delayed and duplicated messages, restarts, and random walks"
+    )
 
 
 def _check_lost_message(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -106,6 +114,7 @@ def _check_monotonic_commit(factory: Callable[..., Any], seed: int) -> Iterator[
     group.time_out("a")
     group.exchange("a", "b")
     before = group.consensus("b").commit
+    expect(before > 1, "b never commits x=1", "it adopts a's commit index", "breaks_earlier_step")
     group.inject("b", first)
     after = group.consensus("b").commit
     observed = f"b's commit was {before}, a delayed message arrived, and now it is {after}"
@@ -199,7 +208,7 @@ def _check_random_faults(factory: Callable[..., Any], seed: int) -> Iterator[Raf
     expect(len(group.committed) == len(expected), observed, "all 12", "replicas_never_converge")
 
 
-SCHEDULES = {
+SCHEDULES: dict[Schedule, str] = {
     _check_log_gap: "accepts_log_gap",
     _check_delayed_message: "truncates_on_old_message",
     _check_monotonic_commit: "commit_index_decreases",
@@ -207,6 +216,9 @@ SCHEDULES = {
     _check_delayed_reply: "counts_unacked_entries",
     _check_catch_up: "fails_to_backtrack",
     _check_random_faults: "replicas_never_converge",
+    combine_schedules(
+        a_append_entries.SCHEDULES | b_commit.SCHEDULES, "breaks_earlier_step"
+    ): "breaks_earlier_step",
 }
 
 # Solutions, which `reveal` prints.
@@ -381,3 +393,17 @@ class ReplicationGivesUpAfterAWhile(_Base):
         self.tries = getattr(self, "tries", 0) + 1
         if self.tries < 40:
             super().send_entries(follower)
+
+
+@wrong_answer(hint="breaks_earlier_step")
+class ReplicationCommitsOnFirstAck(_Base):
+    def on_append_reply(self, reply):
+        super().on_append_reply(reply)
+        self.commit = max(self.commit, *self.match.values())
+
+
+@wrong_answer(hint="fails_random_walk")
+class ReplicationCommitsLogAtStartup(_Base):
+    def __init__(self, start):
+        super().__init__(start)
+        self.commit = len(self.log)

@@ -3,7 +3,11 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from course.exercises.build3_replication.run_schedule import expect, run_schedule
+from course.exercises.build3_replication.run_schedule import (
+    Schedule,
+    expect,
+    run_schedules,
+)
 from course.exercises.build4_elections.reference import Reference
 from course.exercises.build4_elections.replica import Replica
 from course.exercises.build4_elections.vote_mixins import (
@@ -47,13 +51,8 @@ from kvcore.verify.raft_harness import RaftHarness
 )
 def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Send one voter requests with various terms and logs."""
-    for seed in seeds:
-        for schedule in (check_voting_rules, check_denial_keeps_vote, check_vote_persisted):
-            if (
-                verdict := run_schedule(schedule, elections, seed, "violates_interface")
-            ) is not None:
-                return verdict
-    return passed("12 candidates: later and earlier terms, longer and shorter logs")
+    failure = run_schedules(SCHEDULES, elections, seeds)
+    return failure or passed("12 candidates: later and earlier terms, longer and shorter logs")
 
 
 class _Voter:
@@ -66,6 +65,7 @@ class _Voter:
         """Return c's vote, or None without a reply. `last` is the last entry's (term, index)."""
         group = self.group
         group.drop()
+        group.expire_leases()  # A voter may ignore candidates while its leader is alive (Raft §6).
         group.inject("c", RequestVote(candidate, term, last[1], last[0]))
         replies = [msg for msg in group.pending("c", candidate) if isinstance(msg, VoteReply)]
         if not replies:
@@ -181,7 +181,8 @@ def check_vote_persisted(factory: Callable[..., Any], seed: int) -> Iterator[Raf
     log, request_vote = group.state("c").log, _Voter(group).request_vote
     last, term = (log.last_term, log.last_index), group.state("c").hard.term + 1
     request_vote("a", term, (0, 0))
-    request_vote("b", term, last)
+    observed = f"c has not voted in term {term}, and does not vote for b, which has the same log"
+    expect(request_vote("b", term, last) is True, observed, "granted", "rejects_equal_log")
     group.restart("c")
     observed = f"c sees term {term}, votes for b in it, restarts, and votes for a"
     expect(
@@ -191,6 +192,10 @@ def check_vote_persisted(factory: Callable[..., Any], seed: int) -> Iterator[Raf
         "vote_not_persisted",
     )
 
+
+SCHEDULES: dict[Schedule, str] = dict.fromkeys(
+    (check_voting_rules, check_denial_keeps_vote, check_vote_persisted), "violates_interface"
+)
 
 # Solutions, which `reveal` prints.
 

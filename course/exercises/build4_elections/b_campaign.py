@@ -3,17 +3,22 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from course.exercises.build3_replication.run_schedule import expect, run_schedule
+from course.exercises.build3_replication.run_schedule import (
+    Schedule,
+    expect,
+    run_schedules,
+)
 from course.exercises.build4_elections.a_vote import ElectionsInOneExpression
 from course.exercises.build4_elections.reference import Reference
 from course.exercises.build4_elections.replica import Replica
-from course.exercises.build4_elections.vote_mixins import VoteRules
+from course.exercises.build4_elections.vote_mixins import CandidateKeepsLeader, VoteRules
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, passed
-from kvcore.raft.custom import RequestVote, VoteReply
+from kvcore.raft.custom import AppendReply, RequestVote, VoteReply
 from kvcore.verify.raft_harness import RaftHarness
 
+MAX_REPEATED_REQUESTS = 100  # A candidate may resend its requests before it starts a new term.
 ERROR_HINTS = {"deadline()": "timer_not_reset"}
 
 
@@ -38,6 +43,7 @@ ERROR_HINTS = {"deadline()": "timer_not_reset"}
         "counts_duplicate_vote": "A duplicated reply was counted twice. What must you record about each vote?",
         "counts_old_vote": "You counted a vote from an earlier term. Do you check each reply's term, and clear the count for a new election?",
         "never_steps_down": "This leader saw a higher term and did not step down. What must become_follower(term) reset?",
+        "candidate_keeps_leader": "A new term has no leader yet. What must a candidate do with self.leader, so that it counts votes and does not send clients to the old leader?",
         "counts_denied_vote": "This reply denies the vote. Check its is_granted field.",
         "violates_interface": "Your class violated the interface. See the `observed` line for details.",
     },
@@ -45,15 +51,8 @@ ERROR_HINTS = {"deadline()": "timer_not_reset"}
 )
 def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Run elections in groups of two to five, with delayed, duplicated and missing votes."""
-    for seed in seeds:
-        for schedule in SCHEDULES:
-            if (
-                verdict := run_schedule(
-                    schedule, elections, seed, "violates_interface", ERROR_HINTS
-                )
-            ) is not None:
-                return verdict
-    return passed("in groups of 2 to 5, a candidate wins exactly when it has a majority")
+    failure = run_schedules(SCHEDULES, elections, seeds, ERROR_HINTS)
+    return failure or passed("in groups of 2 to 5, a candidate wins exactly when it has a majority")
 
 
 def check_campaign(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -134,7 +133,11 @@ def check_vote_counting(factory: Callable[..., Any], seed: int) -> Iterator[Raft
     group.inject("a", VoteReply("c", term, is_granted=False))
     observed = "b grants its vote, c denies its vote, and a leads"
     expect(not group.is_leader("a"), observed, "two of five votes: not yet", "counts_denied_vote")
-    group.time_out("a")
+    for _ in range(MAX_REPEATED_REQUESTS):
+        if group["a"].term == term and group.in_flight:
+            group.time_out("a")
+    observed = f"a's election in term {term} times out, and a is in term {group['a'].term}"
+    expect(group["a"].term == term + 1, observed, "the next term", "term_not_incremented")
     for voter in "bc":
         group.inject("a", VoteReply(voter, term, is_granted=True))
     observed = f"a campaigns in term {term + 1}, and leads with votes of term {term}"
@@ -152,16 +155,22 @@ def check_vote_counting(factory: Callable[..., Any], seed: int) -> Iterator[Raft
         "it has two votes of five in this term",
         "counts_old_vote",
     )
+    group.inject("a", VoteReply("e", term + 1, is_granted=True))
+    observed = f"d and e vote for a in term {term + 1}, and a does not lead"
+    expect(group.is_leader("a"), observed, "it leads: three of five votes", "never_counts_votes")
 
 
 def check_step_down(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
     """Check that a leader steps down on a higher term and does not reuse its old votes."""
     group = RaftHarness("abc", factory, seed=seed, peers=Reference)
     yield group
-    group.campaign("a", "b")
+    group.elect("a", "b")
     group.replicate("a")
+    group.expire_leases()
     log, term = group.state("a").log, group.state("a").hard.term
     group.inject("a", RequestVote("b", term + 1, log.last_index, log.last_term))
+    if group["a"].term == term:  # A leader may ignore candidates (Raft §6), but not replies.
+        group.inject("a", AppendReply("b", term + 1, is_success=False, index=0))
     observed = f"a leads term {term}, sees term {term + 1}, and still leads"
     expect(not group.is_leader("a"), observed, "it steps down", "never_steps_down")
     group.time_out("a")
@@ -188,12 +197,29 @@ def check_candidate_restart(factory: Callable[..., Any], seed: int) -> Iterator[
     )
 
 
-SCHEDULES = (
-    check_campaign,
-    check_majority_wins,
-    check_vote_counting,
-    check_step_down,
-    check_candidate_restart,
+def check_candidate_forgets_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a follower forgets its leader when it campaigns."""
+    group = RaftHarness("abc", factory, seed=seed, peers=Reference)
+    yield group
+    group.elect("b", "c")
+    group.replicate("b")
+    group.crash("b")
+    group.time_out("a")
+    observed = f"a campaigns in term {group['a'].term}, and its leader is still b"
+    expect(not group["a"].leader, observed, "no leader yet in this term", "candidate_keeps_leader")
+    group.elect("a", "c")
+
+
+SCHEDULES: dict[Schedule, str] = dict.fromkeys(
+    (
+        check_campaign,
+        check_majority_wins,
+        check_vote_counting,
+        check_step_down,
+        check_candidate_forgets_leader,
+        check_candidate_restart,
+    ),
+    "violates_interface",
 )
 
 # Solutions, which `reveal` prints.
@@ -405,3 +431,8 @@ class ElectionsKeepsTimerOnCampaign(_Base):
 class ElectionsAsksItself(_Base):
     def list_recipients(self):
         return (self.me, *self.others)
+
+
+@wrong_answer(hint="candidate_keeps_leader")
+class ElectionsCandidateKeepsLeader(CandidateKeepsLeader, _Base):
+    pass

@@ -4,7 +4,14 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from course.exercises.build3_replication.parts import HEARTBEAT
-from course.exercises.build3_replication.run_schedule import expect, run_schedule
+from course.exercises.build3_replication.run_schedule import (
+    WALK_HINT,
+    Schedule,
+    combine_schedules,
+    expect,
+    run_schedules,
+)
+from course.exercises.build4_elections import a_vote, b_campaign
 from course.exercises.build4_elections.b_campaign import (
     ElectionsSetOfVoters,
     ElectionsVoteTerms,
@@ -39,20 +46,18 @@ ERROR_HINTS = {"deadline()": "timer_not_reset", "both lead": "elects_two_leaders
         "elects_two_leaders": "Two servers lead in one term. Go back to the checks of steps 1 and 2, with `seeds=20`.",
         "timer_not_reset_on_vote": "The winner needs a moment to send its first heartbeat. What should a server do with its election timer when it grants a vote?",
         "unseeded_randomness": "The global `random` module is not seeded, so a failure could not be reproduced. Use self.rng.",
+        "timer_reset_on_denial": "A candidate with an outdated log cannot win, but it keeps this server from campaigning. Should a denied vote, or a higher term alone, reset a follower's election timer?",
+        "breaks_earlier_step": "This rule is from an earlier step. Run the checks b4a and b4b again for a specific hint.",
+        "fails_random_walk": WALK_HINT,
     },
     compare="One draws from a range, and the other adds jitter to a fixed base. In both, the spread is large compared with network latency.",
 )
 def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
-    """For each seed, crash the leader twice with 10% message loss, and test the timer rules."""
-    for seed in seeds:
-        for schedule in SCHEDULES:
-            if (
-                verdict := run_schedule(
-                    schedule, elections, seed, "identical_timeouts", ERROR_HINTS
-                )
-            ) is not None:
-                return verdict
-    return passed("8 groups elect a leader quickly, keep it, and replace it after a crash")
+    """Test failover with 10% message loss, the timer rules and the earlier steps; then run walks."""
+    failure = run_schedules(SCHEDULES, elections, seeds, ERROR_HINTS, walks=5)
+    return failure or passed(
+        "groups elect a leader quickly, keep it, replace it, and stay safe in random walks"
+    )
 
 
 def check_stable_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -81,8 +86,7 @@ def check_competing_candidates(factory: Callable[..., Any], seed: int) -> Iterat
     group.time_out("a")
     group.time_out("b")
     for name in "ab":
-        if group.pending(name, "c"):
-            group.deliver(name, "c")
+        group.deliver(name, "c")
         if group.pending("c", name):
             group.deliver("c", name)
 
@@ -122,6 +126,11 @@ def check_determinism(factory: Callable[..., Any], seed: int) -> Iterator[RaftHa
         group = RaftHarness("abc", factory, seed=seed)
         yield group
         group.run(1)
+        _wait_for_leader(group)
+        # The trace has no timestamps, so two different runs often have the same one.
+        for name in 2 * group.names:
+            group.time_out(name)
+            group.trace.append(f"{name}'s next deadline is {group[name].deadline()}")
         runs.append(group.trace)
     expect(
         runs[0] == runs[1],
@@ -143,12 +152,23 @@ def check_vote_resets_timer(factory: Callable[..., Any], seed: int) -> Iterator[
         expect(not campaigns_soon(group), observed, required, "timer_not_reset_on_vote")
 
 
+def check_denial_keeps_timer(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that neither a denied vote nor its higher term resets a follower's election timer."""
+    group = make_group_near_timeout(factory, seed)
+    yield group
+    group.inject("b", RequestVote("a", group["b"].term + 1, 0, 0))
+    if not group.state("b").hard.voted_for:
+        observed = "b denies its vote to a, whose log is outdated, and postpones its own campaign"
+        expect(campaigns_soon(group), observed, "b's timer keeps running", "timer_reset_on_denial")
+
+
 def make_group_near_timeout(factory: Callable[..., Any], seed: int) -> RaftHarness:
     """Return a group in which b's election timer expires in one millisecond."""
     probe, group = RaftHarness("abc", factory, seed=seed), RaftHarness("abc", factory, seed=seed)
-    while probe.state("b").hard.term == group.state("b").hard.term:
-        probe.time_out("b")
-    while group.consensus("b").deadline() < probe.now:
+    probe.time_out("b")
+    has_campaigned = probe["b"].term > group["b"].term
+    expect(has_campaigned, "b's timer fires, and its term stays the same", "b campaigns", "")
+    while (group["b"].deadline() or 0) < probe.now:
         group.fire_timer("b")
     group.now = max(group.now, probe.now - MILLISECOND_NS)
     group.trace.append("b's election timer is about to expire")
@@ -158,17 +178,21 @@ def make_group_near_timeout(factory: Callable[..., Any], seed: int) -> RaftHarne
 def campaigns_soon(group: RaftHarness) -> bool:
     """Return whether b campaigns within two heartbeat intervals if it receives nothing."""
     end, term = group.now + 2 * HEARTBEAT, group.state("b").hard.term
-    while group.consensus("b").deadline() <= end:
+    while (group["b"].deadline() or 0) <= end:
         group.fire_timer("b")
     return group.state("b").hard.term > term
 
 
-SCHEDULES = (
-    check_competing_candidates,
-    check_stable_leader,
-    check_determinism,
-    check_vote_resets_timer,
-)
+SCHEDULES: dict[Schedule, str] = {
+    check_competing_candidates: "identical_timeouts",
+    check_stable_leader: "identical_timeouts",
+    check_determinism: "identical_timeouts",
+    check_vote_resets_timer: "timer_not_reset_on_vote",
+    check_denial_keeps_timer: "timer_reset_on_denial",
+    combine_schedules(
+        a_vote.SCHEDULES | b_campaign.SCHEDULES, "breaks_earlier_step"
+    ): "breaks_earlier_step",
+}
 
 # Solutions, which `reveal` prints.
 
@@ -243,3 +267,25 @@ class ElectionsKeepsTimerOnVote(ElectionsRandomTimeout):
         timer = self.timer
         super().on_request_vote(request, now)
         self.timer = timer
+
+
+@wrong_answer(hint="timer_reset_on_denial")
+class ElectionsResetsTimerOnDenial(ElectionsRandomTimeout):
+    def on_request_vote(self, request, now):
+        self.reset_timer(now)
+        super().on_request_vote(request, now)
+
+
+@wrong_answer(hint="fails_random_walk")
+class ElectionsCandidateVotesForRival(ElectionsRandomTimeout):
+    def on_request_vote(self, request, now):
+        if self.voted_for == self.me and not self.leader:
+            self.voted_for = ""
+        super().on_request_vote(request, now)
+
+
+@wrong_answer(hint="breaks_earlier_step")
+class ElectionsWinsWithAnyVote(ElectionsRandomTimeout):
+    def on_vote_reply(self, reply, now):
+        if reply.term == self.term and reply.is_granted and not self.leader:
+            self.become_leader(now)

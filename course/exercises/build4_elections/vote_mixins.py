@@ -46,3 +46,12 @@ class VotesInOldTerm(VoteRules):
 
     def is_vote_available(self: Any, request):
         return request.term < self.term or super().is_vote_available(request)
+
+
+class CandidateKeepsLeader:
+    """Campaigns without forgetting the leader of the previous term."""
+
+    def on_timer(self: Any, now):
+        leader = self.leader
+        super().on_timer(now)  # type: ignore[misc]
+        self.leader = leader

@@ -3,8 +3,11 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from course.exercises.build3_replication.run_schedule import run_schedule
+from course.exercises.build3_replication.run_schedule import (
+    run_schedules,
+)
 from course.exercises.build4_elections.vote_mixins import (
+    CandidateKeepsLeader,
     RecordsDeniedVote,
     VoteRules,
     VotesInOldTerm,
@@ -24,6 +27,8 @@ from kvcore.raft.custom import (
     new_entry,
 )
 
+WALKS_PER_SEED = 30
+
 
 @exercise(
     "b5a",
@@ -38,12 +43,11 @@ from kvcore.raft.custom import (
     compare="One resends everything after the last reply, so a lost message needs no special handling. The other pipelines entries without waiting for replies, which is faster on high-latency links.",
 )
 def check(my_raft: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
-    """Run the learner's Raft through every scripted message schedule, once per seed."""
-    for seed in seeds:
-        for schedule, hint in SCHEDULES.items():
-            if (verdict := run_schedule(schedule, my_raft, seed, hint, ERROR_HINTS)) is not None:
-                return verdict
-    return passed(f"{len(SCHEDULES)} schedules, each with four seeds")
+    """Run the learner's Raft through every scripted schedule, and then through random walks."""
+    failure = run_schedules(SCHEDULES, my_raft, seeds, ERROR_HINTS, walks=WALKS_PER_SEED)
+    return failure or passed(
+        f"{len(SCHEDULES)} schedules and {WALKS_PER_SEED} random walks per seed"
+    )
 
 
 # Solutions, which `reveal` prints.
@@ -805,3 +809,104 @@ class RaftVotesAgainAfterFollowing(_Base):
         super().on_append(message, now)
         if message.term == self.term:
             self.voted_for = ""
+
+
+@wrong_answer(hint="timer_reset_on_denial")
+class RaftResetsTimerOnDenial(_Base):
+    def on_request_vote(self, request, now):
+        self.reset_timer(now)
+        super().on_request_vote(request, now)
+
+
+@wrong_answer(hint="fails_random_walk")
+class RaftCandidateVotesForRival(_Base):
+    def on_request_vote(self, request, now):
+        if self.voted_for == self.me and not self.leader:
+            self.voted_for = ""
+        super().on_request_vote(request, now)
+
+
+@wrong_answer(hint="candidate_keeps_leader")
+class RaftCandidateKeepsLeader(CandidateKeepsLeader, _Base):
+    pass
+
+
+@wrong_answer(hint="timer_reset_on_denial")
+class RaftResetsTimerOnHigherTerm(_Base):
+    def step(self, message, now):
+        if message.term > self.term:
+            self.reset_timer(now)
+        super().step(message, now)
+
+
+@wrong_answer(hint="timer_reset_by_old_leader")
+class RaftResetsTimerForOldLeader(_Base):
+    def on_append(self, message, now):
+        self.reset_timer(now)
+        super().on_append(message, now)
+
+
+@wrong_answer(hint="commits_log_on_election")
+class RaftCommitsLogOnElection(_Base):
+    def on_vote_reply(self, reply, now):
+        leader = self.leader
+        super().on_vote_reply(reply, now)
+        if self.leader != leader:
+            self.commit = len(self.log)
+
+
+@wrong_answer(hint="truncates_on_old_message")
+class RaftTruncatesOnHeartbeat(_Base):
+    def send_reply(self, message, *, is_success, index):
+        if is_success and not message.entries:
+            del self.log[message.previous_index :]
+        super().send_reply(message, is_success=is_success, index=index)
+
+
+@wrong_answer(hint="compares_only_first_entry")
+class RaftComparesOnlyFirstEntry(_Base):
+    def append_entries(self, entries):
+        super().append_entries(entries[:1])
+        self.log += [entry for entry in entries if entry.index > len(self.log)]
+
+
+@wrong_answer(hint="commits_before_log_check")
+class RaftCommitsBeforeLogCheck(_Base):
+    def on_append(self, message, now):
+        if message.term == self.term:
+            last = min(message.previous_index, len(self.log))
+            self.commit = max(self.commit, min(message.commit, last))
+        super().on_append(message, now)
+
+
+@wrong_answer(hint="counts_rejection_as_ack")
+class RaftCountsRejectionAsAck(RaftPipelined):
+    def on_append_reply(self, reply):
+        if not reply.is_success:
+            self.match[reply.sender] = reply.index
+        super().on_append_reply(reply)
+
+
+@wrong_answer(hint="counts_rejection_as_ack")
+class RaftMatchFromAnyReply(_Base):
+    def on_append_reply(self, reply):
+        super().on_append_reply(reply)
+        if not reply.is_success and reply.term == self.term:
+            self.match[reply.sender] = self.previous_index[reply.sender] = reply.index
+
+
+@wrong_answer(hint="backtracks_too_far")
+class RaftDecrementsWithoutBound(_Base):
+    def on_append_reply(self, reply):
+        if reply.is_success:
+            super().on_append_reply(reply)
+        elif reply.term == self.term and self.leader == self.me:
+            self.previous_index[reply.sender] -= 1
+
+
+@wrong_answer(hint="backtracks_too_far")
+class RaftBacktracksWithoutBound(_Base):
+    def on_append_reply(self, reply):
+        super().on_append_reply(reply)
+        if not reply.is_success and reply.term == self.term:
+            self.previous_index[reply.sender] = reply.index

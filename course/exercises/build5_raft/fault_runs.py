@@ -7,9 +7,13 @@ The runs are those of lesson 12. The score is saved with the learner's progress,
 seed 1 when the class changes.
 """
 
+import dis
 import inspect
-from collections.abc import Iterable
+import sys
+from collections.abc import Iterable, Iterator
 from hashlib import sha256
+from numbers import Number
+from types import CodeType
 
 from msgspec.structs import replace
 
@@ -32,7 +36,7 @@ def run_next_seeds(consensus: MakeConsensus, count: int = 10) -> FaultRunResult 
     if is_stub(consensus):
         print_message("This class isn't written yet.")
         return None
-    version = _hash_source(consensus)
+    version = hash_class(consensus)
     score = progress_file.score(LESSON)
     if score.version != version:
         score = progress_file.Score(version=version, best=score.best)
@@ -60,7 +64,51 @@ def find_failing_run(consensus: MakeConsensus, seeds: Iterable[int]) -> FaultRun
     return None
 
 
-def _hash_source(consensus: MakeConsensus) -> str:
-    """Return a digest of the source of the class's own methods."""
-    functions = [member for member in vars(consensus).values() if inspect.isfunction(member)]
-    return sha256("".join(map(inspect.getsource, functions)).encode()).hexdigest()[:12]
+def hash_class(consensus: MakeConsensus) -> str:
+    """Return a digest of a class, its base classes, and the constants and helpers that they use."""
+    return sha256(_describe(consensus, {}).encode()).hexdigest()[:12]
+
+
+def _describe(value: object, seen: dict[int, object]) -> str:
+    """Describe a value without memory addresses, so that a score survives a kernel restart."""
+    if isinstance(value, Number | str | bytes | range | None):
+        return repr(value)
+    if id(value) in seen:
+        return "..."
+    seen[id(value)] = value  # The reference prevents the ID from being reused.
+    return f"({', '.join(_describe(part, seen) for part in _list_parts(value))})"
+
+
+def _list_parts(value: object) -> Iterable[object]:
+    match value:
+        case dict():
+            return [item for item in value.items() if item[0] != "__firstlineno__"]
+        case list() | tuple():
+            return value
+        case set() | frozenset():
+            return sorted(value, key=repr)
+        case property():
+            return value.fget, value.fset
+        case staticmethod() | classmethod():
+            return (value.__func__,)
+        case CodeType():
+            return value.co_code, value.co_consts, value.co_names
+    return _list_learner_parts(value)
+
+
+def _list_learner_parts(value: object) -> Iterable[object]:
+    package = str(getattr(value, "__module__", "builtins")).partition(".")[0]
+    if package == "kvcore" or package in sys.stdlib_module_names:
+        return ()
+    if inspect.isfunction(value):
+        used = [value.__globals__.get(name) for name in _find_global_names(value.__code__)]
+        closure = [cell.cell_contents for cell in value.__closure__ or ()]
+        return value.__code__, value.__defaults__, value.__kwdefaults__, used, closure
+    return getattr(value, "__bases__", type(value)), dict(getattr(value, "__dict__", {}))
+
+
+def _find_global_names(code: CodeType) -> Iterator[str]:
+    yield from (op.argval for op in dis.get_instructions(code) if op.opname == "LOAD_GLOBAL")
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _find_global_names(constant)

@@ -16,6 +16,7 @@ SCHEDULES: dict[Schedule, str] = {
     votes.check_denial_keeps_vote: "violates_interface",
     votes.check_vote_persisted: "vote_not_persisted",
     campaigns.check_step_down: "never_steps_down",
+    campaigns.check_candidate_forgets_leader: "candidate_keeps_leader",
     campaigns.check_candidate_restart: "violates_interface",
     timeouts.check_competing_candidates: "elects_two_leaders",
     schedules.check_majority_commit: "commits_on_minority",
@@ -23,18 +24,26 @@ SCHEDULES: dict[Schedule, str] = {
     schedules.check_old_term_replies: "counts_old_term_reply",
     schedules.check_match_index_reset: "keeps_old_match_index",
     schedules.check_commit_after_restart: "commits_log_on_restart",
+    schedules.check_commit_after_election: "commits_log_on_election",
     schedules.check_conflict_truncation: "keeps_conflicting_entries",
+    schedules.check_delayed_heartbeat: "truncates_on_old_message",
     schedules.check_old_term_commit: "commits_old_term_entry",
     schedules.check_log_mismatch: "accepts_log_gap",
     schedules.check_stale_messages: "truncates_on_old_message",
     schedules.check_unverified_entries: "commits_unverified_entries",
+    schedules.check_conflict_within_message: "compares_only_first_entry",
+    schedules.check_mismatch_commits_nothing: "commits_before_log_check",
     schedules.check_candidate_steps_down: "candidate_ignores_leader",
     schedules.check_follower_keeps_vote: "votes_twice",
     schedules.check_higher_term_reply: "never_steps_down",
     schedules.check_catch_up: "fails_to_backtrack",
+    schedules.check_rejection_is_no_ack: "counts_rejection_as_ack",
+    schedules.check_stale_rejections: "backtracks_too_far",
     timeouts.check_stable_leader: "identical_timeouts",
     timeouts.check_determinism: "unseeded_randomness",
     timeouts.check_vote_resets_timer: "timer_not_reset_on_vote",
+    timeouts.check_denial_keeps_timer: "timer_reset_on_denial",
+    schedules.check_old_leader_keeps_timer: "timer_reset_by_old_leader",
     schedules.check_mismatch_resets_timer: "timer_not_reset_on_mismatch",
     schedules.check_random_faults: "keeps_conflicting_entries",
 }
@@ -47,6 +56,7 @@ ERROR_HINTS = {
 
 # The schedules reused from build 4 need their hints.
 ELECTION_HINTS = {**votes.check.wrong, **campaigns.check.wrong, **timeouts.check.wrong}
+del ELECTION_HINTS["breaks_earlier_step"]  # This exercise has only one step.
 HINTS = ELECTION_HINTS | {
     "leadership_not_reported": "The candidate has a majority, but kvcore sees no leader. What is self.leader, and when is propose allowed?",
     "never_replicates": "This server still lacks the entry after several heartbeats. What does the leader's on_timer send?",
@@ -72,5 +82,11 @@ HINTS = ELECTION_HINTS | {
     "acks_unverified_entries": "The leader counts this server for every entry up to the index in its reply. Which entries did the message verify?",
     "candidate_ignores_leader": "This message proves that another server won the candidate's term. What should the candidate do?",
     "keeps_conflicting_entries": "This server has uncommitted entries that conflict with the new leader's. What must change in self.log and in the output of ready()? show_trace ends with the logs on disk.",
+    "commits_log_on_election": "A new leader has every committed entry, but not all of its entries are committed. What must it learn from its followers first?",
+    "compares_only_first_entry": "The first entry of this message matches the log, but a later one conflicts. Which entries do you compare?",
+    "commits_before_log_check": "The leader's commit index refers to the leader's log. What must a follower verify before it applies that index to its own?",
+    "counts_rejection_as_ack": "The index in a rejection only says where the logs may match. Which replies may change the match index?",
+    "backtracks_too_far": "Rejections can be delayed or duplicated, and their index may be 0. Every server has entry 1: what is the lowest valid next index?",
+    "timer_reset_by_old_leader": "A deposed leader cannot commit, but its heartbeats keep this server from campaigning. Do you check the term before you reset the timer?",
     "fails_to_backtrack": "The follower's log is shorter than the leader assumes. Does the leader backtrack after a rejection, and fast enough?",
 }

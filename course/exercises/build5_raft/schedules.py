@@ -13,6 +13,7 @@ from course.exercises.build4_elections.c_stable_leader import (
     campaigns_soon,
     make_group_near_timeout,
 )
+from kvcore.custom_code import custom_code
 from kvcore.raft.custom import AppendEntries, AppendReply, RequestVote, VoteReply, new_entry
 from kvcore.verify.raft_harness import RaftHarness
 
@@ -57,7 +58,7 @@ def check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[Ra
     for names in ("abcde", "abcd"):
         group = RaftHarness(names, factory, seed=seed, peers=SmallRaft)
         yield group
-        group.campaign("a", "b", "c")
+        group.elect("a", "b", "c")
         group.replicate("a")
         index = group.put("a", "x=1")
         for count, follower in enumerate("bc", start=1):
@@ -76,7 +77,7 @@ def check_delayed_reply(factory: Callable[..., Any], seed: int) -> Iterator[Raft
     """Check that a delayed heartbeat reply does not acknowledge a later entry."""
     group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
     yield group
-    group.campaign("a", "b")
+    group.elect("a", "b")
     group.replicate("a")
     group.time_out("a")
     group.deliver("a", "b")
@@ -90,14 +91,14 @@ def check_old_term_commit(factory: Callable[..., Any], seed: int) -> Iterator[Ra
     """Check that an earlier term's entry is not committed by counting replicas (Raft Figure 8)."""
     group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
     yield group
-    group.campaign("a", "b")
+    group.elect("a", "b")
     group.replicate("a")
     index = group.put("a", "x=1")
     group.drop()
     term = group.state("a").hard.term
-    group.inject("a", RequestVote("c", term + 1, 1, 1))  # a steps down
+    group.inject("a", AppendEntries("c", term + 1, 1, 1, (), 1))  # a steps down
     group.drop()
-    group.campaign("a", "b")
+    group.elect("a", "b")
     term = group.state("a").hard.term
     before = index in group.committed
     group.drop()
@@ -117,12 +118,13 @@ def check_conflict_truncation(factory: Callable[..., Any], seed: int) -> Iterato
     """Check that a deposed leader replaces its unreplicated entries with the new leader's."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
-    group.campaign("b", "c")
+    group.elect("b", "c")
     for text in ("lost=1", "lost=2"):
         group.put("b", text)
     group.drop()
-    group.campaign("a", "c")
+    group.elect("a", "c")
     group.put("a", "x=1")
+    group.drop()  # a must backtrack to find the conflict
     for _ in range(3):
         group.replicate("a")
     leads = group.is_leader("b")
@@ -145,7 +147,7 @@ def check_old_term_replies(factory: Callable[..., Any], seed: int) -> Iterator[R
     """Check that a leader ignores append replies from an earlier term."""
     group = RaftHarness("abcde", factory, seed=seed, peers=SmallRaft)
     yield group
-    group.campaign("a", "b", "c")
+    group.elect("a", "b", "c")
     group.replicate("a")
     index = group.put("a", "x=1")
     group.drop()
@@ -165,7 +167,7 @@ def check_match_index_reset(factory: Callable[..., Any], seed: int) -> Iterator[
     """Check that a re-elected leader discards the match indexes of its earlier term."""
     group = RaftHarness("abcde", factory, seed=seed, peers=SmallRaft)
     yield group
-    group.campaign("a", "b", "c")
+    group.elect("a", "b", "c")
     for text in ("lost=1", "lost=2", "lost=3"):
         group.put("a", text)
     group.time_out("a")
@@ -174,7 +176,7 @@ def check_match_index_reset(factory: Callable[..., Any], seed: int) -> Iterator[
     term = group.state("a").hard.term + 1
     group.inject("a", AppendEntries("c", term, 1, 1, (new_entry(2, term, b"x=1"),), 1))
     group.drop()
-    group.campaign("a", "d", "e")
+    group.elect("a", "d", "e")
     index = group.put("a", "y=2")
     group.drop()
     term = group.state("a").hard.term
@@ -192,7 +194,7 @@ def check_commit_after_restart(factory: Callable[..., Any], seed: int) -> Iterat
     """Check that a restarted server does not commit its unreplicated entries."""
     group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
     yield group
-    group.campaign("a", "b")
+    group.elect("a", "b")
     group.put("a", "x=1")
     group.drop()
     group.crash("a")
@@ -206,7 +208,7 @@ def check_log_mismatch(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
     """Check that a follower rejects a log gap and a heartbeat with the wrong previous term."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
-    group.campaign("a", "b")
+    group.elect("a", "b")
     group.replicate("a")
     term, last = group.state("b").hard.term, group.state("b").log.last_index
     group.drop()
@@ -241,7 +243,7 @@ def check_stale_messages(factory: Callable[..., Any], seed: int) -> Iterator[Raf
     """Check that delayed messages and deposed leaders cannot change a follower's log."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
-    group.campaign("a", "b")
+    group.elect("a", "b")
     group.replicate("a")
     group.put("a", "x=1")
     first = group.pending("a", "b")[0]
@@ -260,6 +262,7 @@ def check_stale_messages(factory: Callable[..., Any], seed: int) -> Iterator[Raf
     expect(not 0 < after < before, observed, f"{before}, as before", "commit_index_decreases")
     term, last = group.state("a").hard.term, group.state("a").log.last_index
     group.drop()
+    group.expire_leases()
     group.inject("b", RequestVote("c", term + 1, last - 2, term))
     replies = [msg for msg in group.pending("b", "c") if isinstance(msg, VoteReply)]
     observed = (
@@ -277,7 +280,8 @@ def check_stale_messages(factory: Callable[..., Any], seed: int) -> Iterator[Raf
 
 def _read_commit_index(group: RaftHarness, name: str) -> int:
     """Return the commit index from an idle `ready()` call, which may be 0 for "unchanged"."""
-    commit: int = group.consensus(name).ready().commit
+    with custom_code():
+        commit: int = group.consensus(name).ready().commit
     return commit
 
 
@@ -285,7 +289,7 @@ def check_unverified_entries(factory: Callable[..., Any], seed: int) -> Iterator
     """Check that a follower neither commits nor acks entries that a heartbeat does not cover."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
-    group.campaign("b", "c")
+    group.elect("b", "c")
     group.replicate("b")
     before = group.state("b").log.last_index
     group.put("b", "lost=1")
@@ -331,8 +335,14 @@ def check_follower_keeps_vote(factory: Callable[..., Any], seed: int) -> Iterato
     yield group
     log, term = group.state("b").log, group.state("b").hard.term + 1
     last = log.last_index, log.last_term
+    group.expire_leases()
     group.inject("b", RequestVote("a", term, *last))
+    has_voted = group.state("b").hard.voted_for == "a"
+    expect(
+        has_voted, "b does not vote for a, which has the same log", "granted", "rejects_equal_log"
+    )
     group.inject("b", AppendEntries("a", term, *last, (), 1))
+    group.expire_leases()
     group.inject("b", RequestVote("c", term, *last))
     replies = [msg for msg in group.pending("b", "c") if isinstance(msg, VoteReply)]
     observed = f"b votes for a in term {term}, follows a, and then votes for c in this term"
@@ -343,7 +353,7 @@ def check_higher_term_reply(factory: Callable[..., Any], seed: int) -> Iterator[
     """Check that a leader steps down when a reply carries a higher term."""
     group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
     yield group
-    group.campaign("a", "b")
+    group.elect("a", "b")
     term = group.state("a").hard.term
     group.inject("a", AppendReply("c", term + 1, is_success=False, index=0))
     observed = f"a leads term {term}, c replies that it is in term {term + 1}, and a still leads"
@@ -354,7 +364,7 @@ def check_catch_up(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarne
     """Check that a new leader backtracks to bring a lagging follower up to date."""
     group = RaftHarness("abc", factory, seed=seed)
     yield group
-    group.campaign("a", "c")
+    group.elect("a", "c")
     group.replicate("a")
     group.crash("b")
     for number in range(5):
@@ -363,7 +373,7 @@ def check_catch_up(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarne
     group.drop()
     group.crash("a")
     group.restart("b")
-    group.campaign("c", "b")
+    group.elect("c", "b")
     for _ in range(8):
         group.replicate("c")
     observed = (
@@ -385,6 +395,105 @@ def check_mismatch_resets_timer(factory: Callable[..., Any], seed: int) -> Itera
         "b resets its election timer: the leader is alive",
         "timer_not_reset_on_mismatch",
     )
+
+
+def check_old_leader_keeps_timer(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a deposed leader's heartbeat does not reset the election timer."""
+    group = make_group_near_timeout(factory, seed)
+    yield group
+    group.inject("b", RequestVote("c", 3, 0, 0))
+    group.inject("b", AppendEntries("a", group["b"].term - 1, 1, 1, (), 1))
+    observed = "b receives a heartbeat from an earlier term, and postpones its campaign"
+    expect(campaigns_soon(group), observed, "b's timer keeps running", "timer_reset_by_old_leader")
+
+
+def check_commit_after_election(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that winning an election commits nothing."""
+    group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
+    yield group
+    group.elect("a", "b")
+    group.put("a", "x=1")
+    group.drop()
+    group.restart("a")
+    group.elect("a", "b")
+    observed = f"a wins an election and commits entry {group['a'].commit}, which only a has"
+    expect(group["a"].commit <= 1, observed, "no commit yet", "commits_log_on_election")
+
+
+def _send_uncommitted_entries(group: RaftHarness) -> None:
+    """Give b the entries 2 and 3 from a, the leader of term 2."""
+    entries = new_entry(2, 2, b"x=1"), new_entry(3, 2, b"y=2")
+    group.inject("b", AppendEntries("a", 2, 1, 1, entries, 1))
+    is_stored = group.state("b").log.entries[1:] == entries
+    expect(is_stored, "b does not store a's entries", "x=1 and y=2", "never_replicates")
+
+
+def check_delayed_heartbeat(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a delayed heartbeat does not truncate the entries that overtook it."""
+    group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
+    yield group
+    _send_uncommitted_entries(group)
+    group.inject("b", AppendEntries("a", 2, 1, 1, (), 1))
+    group.inject("b", AppendEntries("a", 2, 3, 2, (), 1))
+    observed = "b acknowledged entry 3, received a delayed heartbeat, and no longer has that entry"
+    expect(not _was_rejected(group), observed, "b keeps its log", "truncates_on_old_message")
+
+
+def check_conflict_within_message(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a follower detects a conflict that follows a matching entry."""
+    group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
+    yield group
+    _send_uncommitted_entries(group)
+    entries = new_entry(2, 2, b"x=1"), new_entry(3, 3, b"z=3")
+    group.inject("b", AppendEntries("c", 3, 1, 1, entries, 1))
+    commands = " and ".join(group.commands("b"))
+    observed = f"a new leader sends x=1 and z=3, and b has {commands}"
+    expect(commands == "x=1 and z=3", observed, "x=1 and z=3", "compares_only_first_entry")
+
+
+def check_mismatch_commits_nothing(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a follower ignores the commit index of a message that it rejects."""
+    group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
+    yield group
+    _send_uncommitted_entries(group)
+    group.inject("b", AppendEntries("c", 3, 2, 3, (), 2))
+    observed = "the leader committed entry 2 of term 3, and b commits its own entry 2 of term 2"
+    expect(group["b"].commit <= 1, observed, "no commit", "commits_before_log_check")
+
+
+def check_rejection_is_no_ack(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a leader does not count the index in a rejection as replicated."""
+    group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
+    yield group
+    group.elect("a", "b")
+    index = group.put("a", "x=1")
+    group.put("a", "y=2")
+    group.time_out("a")
+    group.drop()
+    group.inject("a", AppendReply("b", group["a"].term, is_success=False, index=index))
+    group.inject("a", AppendReply("c", group["a"].term, is_success=True, index=index - 1))
+    observed = f"b rejects a message with index={index}, and a commits that entry, which only a has"
+    expect(index not in group.committed, observed, "not yet", "counts_rejection_as_ack")
+
+
+def check_stale_rejections(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a leader survives duplicated rejections of a message from its earlier term."""
+    group = RaftHarness("abc", factory, seed=seed)
+    yield group
+    group.elect("a", "b")
+    delayed = AppendEntries("a", group["a"].term, 1, 1, (), 1)
+    group.drop()
+    group.restart("a")
+    group.elect("a", "b")
+    group.drop()
+    for _ in range(4):
+        group.inject("b", delayed)
+    group.exchange("a", "b")
+    group.put("a", "x=1")
+    for _ in range(3):
+        group.replicate("a")
+    observed = "b rejects a delayed message, and then never receives x=1"
+    expect(group.commands("b") == ["x=1"], observed, "b catches up", "backtracks_too_far")
 
 
 def check_random_faults(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:

@@ -1,0 +1,63 @@
+"""The random walk detects unsafe Rafts without scripted schedules, and accepts correct ones."""
+
+from functools import partial
+
+import pytest
+
+from course.examples.small_raft import SmallRaft
+from course.exercises.build5_raft import a_full_raft
+from kvcore.raft.kvcore_raft import KvcoreRaft
+from kvcore.raft.rules import Rules
+from kvcore.verify.invariants import LEADER_COMPLETENESS
+from kvcore.verify.raft_harness import RaftHarness
+from kvcore.verify.random_walk import random_walk
+
+
+def find_failure(count, names="abc", **options):
+    """Return the first failure in `count` walks and a new harness to replay it on, or None."""
+    for seed in range(count):
+        make_group = partial(RaftHarness, names, seed=seed, **options)
+        if failure := random_walk(make_group, seed):
+            return failure, make_group()
+    return None
+
+
+@pytest.mark.parametrize("count", [3, pytest.param(500, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("names", ["abc", "abcde"])
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"batching": False}, {"consensus": KvcoreRaft}, {"consensus": SmallRaft}],
+    ids=["kvcore", "unbatched", "adapter", "small"],
+)
+def test_correct_raft_is_safe(options, names, count):
+    found = find_failure(count, names, **options)
+    assert found is None, str(found[0])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "consensus",
+    [
+        a_full_raft.RaftCommitsLogOnElection,
+        a_full_raft.RaftTruncatesOnHeartbeat,
+        a_full_raft.RaftComparesOnlyFirstEntry,
+        a_full_raft.RaftCommitsBeforeLogCheck,
+        a_full_raft.RaftMatchFromAnyReply,
+        a_full_raft.RaftDecrementsWithoutBound,
+        a_full_raft.RaftBacktracksWithoutBound,
+    ],
+)
+def test_finds_bug_and_shrinks_it_to_a_script_that_replays(consensus):
+    failure, group = find_failure(60, consensus=consensus)
+    assert len(failure.script) <= 40
+    with pytest.raises(type(failure.error)) as raised:
+        exec(str(failure), {"group": group})
+    assert str(raised.value) == str(failure.error)
+    assert group.trace == failure.group.trace
+
+
+def test_finds_the_same_counterexample_to_a_broken_rule_each_time():
+    rules = Rules(can_grant_vote=lambda me, request: request.term > me.term or not me.voted_for)
+    first, second = (find_failure(20, rules=rules)[0] for _ in range(2))
+    assert first.error.name == LEADER_COMPLETENESS
+    assert first.script == second.script
