@@ -3,10 +3,12 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from course.exercises.build3_replication import a_append_entries
 from course.exercises.build3_replication.parts import FixedLeader
 from course.exercises.build3_replication.reference import Reference
 from course.exercises.build3_replication.run_schedule import (
     Schedule,
+    combine_schedules,
     expect,
     run_schedules,
 )
@@ -37,6 +39,7 @@ from kvcore.verify.raft_harness import RaftHarness
         "follower_commits_early": "This follower committed an entry before the leader did. Which server knows what a majority has?",
         "commits_beyond_log": "The leader has committed more than this follower has. How much of that can the follower know to be committed?",
         "violates_interface": "Your class violated the interface. See the `observed` line for details.",
+        "breaks_earlier_step": "This rule is from step 1. Run the check b3a again for a specific hint.",
     },
     compare="One sorts the match indexes and takes the median. The other counts the replicas of each index, starting from the last.",
 )
@@ -128,6 +131,7 @@ SCHEDULES: dict[Schedule, str] = {
     _check_majority_commit: "violates_interface",
     _check_follower_commit: "violates_interface",
     _check_commit_within_log: "commits_beyond_log",
+    combine_schedules(a_append_entries.SCHEDULES, "breaks_earlier_step"): "breaks_earlier_step",
 }
 
 # Solutions, which `reveal` prints.
@@ -270,3 +274,10 @@ class ReplicationAnswersItself(_Base):
     def on_append(self, message):
         super().on_append(message)
         self.send(self.me, AppendReply(self.me, self.term, is_success=True, index=self.commit))
+
+
+@wrong_answer(hint="breaks_earlier_step")
+class ReplicationUpdatesOnlyMatch(_Base):
+    def on_append_reply(self, reply):
+        super().on_append_reply(reply)
+        self.next[reply.sender] = 2

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from course.exercises.build3_replication import a_append_entries, b_commit
+from course.exercises.build3_replication import b_commit
 from course.exercises.build3_replication.parts import FixedLeader
 from course.exercises.build3_replication.reference import Reference
 from course.exercises.build3_replication.run_schedule import (
@@ -216,9 +216,7 @@ SCHEDULES: dict[Schedule, str] = {
     _check_delayed_reply: "counts_unacked_entries",
     _check_catch_up: "fails_to_backtrack",
     _check_random_faults: "replicas_never_converge",
-    combine_schedules(
-        a_append_entries.SCHEDULES | b_commit.SCHEDULES, "breaks_earlier_step"
-    ): "breaks_earlier_step",
+    combine_schedules(b_commit.SCHEDULES, "breaks_earlier_step"): "breaks_earlier_step",
 }
 
 # Solutions, which `reveal` prints.

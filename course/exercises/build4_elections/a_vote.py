@@ -100,6 +100,8 @@ def check_voting_rules(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
         "c grants the vote",
         "rejects_equal_log",
     )
+    observed = f"c has just entered term {term + 1}, and its leader is {group['c'].leader}"
+    expect(not group["c"].leader, observed, "no leader yet in this term", "ignores_newer_term")
     required = "denied: it has voted for b in this term"
     expect(
         request_vote("a", term + 1, last) is not True,

@@ -5,9 +5,11 @@ from typing import Any
 
 from course.exercises.build3_replication.run_schedule import (
     Schedule,
+    combine_schedules,
     expect,
     run_schedules,
 )
+from course.exercises.build4_elections import a_vote
 from course.exercises.build4_elections.a_vote import ElectionsInOneExpression
 from course.exercises.build4_elections.reference import Reference
 from course.exercises.build4_elections.replica import Replica
@@ -46,6 +48,7 @@ ERROR_HINTS = {"deadline()": "timer_not_reset"}
         "candidate_keeps_leader": "A new term has no leader yet. What must a candidate do with self.leader, so that it counts votes and does not send clients to the old leader?",
         "counts_denied_vote": "This reply denies the vote. Check its is_granted field.",
         "violates_interface": "Your class violated the interface. See the `observed` line for details.",
+        "breaks_earlier_step": "This rule is from step 1. Run the check b4a again for a specific hint.",
     },
     compare="One keeps a set of voters. The other records the term in which each server last granted its vote.",
 )
@@ -221,6 +224,7 @@ SCHEDULES: dict[Schedule, str] = dict.fromkeys(
     ),
     "violates_interface",
 )
+SCHEDULES[combine_schedules(a_vote.SCHEDULES, "breaks_earlier_step")] = "breaks_earlier_step"
 
 # Solutions, which `reveal` prints.
 
@@ -436,3 +440,9 @@ class ElectionsAsksItself(_Base):
 @wrong_answer(hint="candidate_keeps_leader")
 class ElectionsCandidateKeepsLeader(CandidateKeepsLeader, _Base):
     pass
+
+
+@wrong_answer(hint="breaks_earlier_step")
+class ElectionsGrantsEveryVote(_Base):
+    def on_request_vote(self, request, now):
+        self.send(request.sender, VoteReply(self.me, self.term, is_granted=True))

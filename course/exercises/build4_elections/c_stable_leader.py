@@ -11,7 +11,7 @@ from course.exercises.build3_replication.run_schedule import (
     expect,
     run_schedules,
 )
-from course.exercises.build4_elections import a_vote, b_campaign
+from course.exercises.build4_elections import b_campaign
 from course.exercises.build4_elections.b_campaign import (
     ElectionsSetOfVoters,
     ElectionsVoteTerms,
@@ -189,9 +189,7 @@ SCHEDULES: dict[Schedule, str] = {
     check_determinism: "identical_timeouts",
     check_vote_resets_timer: "timer_not_reset_on_vote",
     check_denial_keeps_timer: "timer_reset_on_denial",
-    combine_schedules(
-        a_vote.SCHEDULES | b_campaign.SCHEDULES, "breaks_earlier_step"
-    ): "breaks_earlier_step",
+    combine_schedules(b_campaign.SCHEDULES, "breaks_earlier_step"): "breaks_earlier_step",
 }
 
 # Solutions, which `reveal` prints.
