@@ -59,7 +59,6 @@ is never compacted, and the membership never changes.
 
 from collections.abc import Callable
 from math import ceil, isfinite
-from numbers import Real
 from random import Random
 from typing import NamedTuple, Protocol, TypeAlias
 
@@ -249,7 +248,7 @@ class CustomRaft(Raft):
             return None
         with custom_code(NotLeader):
             deadline: object = self._consensus.deadline()
-        if not isinstance(deadline, int | Real) or not isfinite(deadline):
+        if not isinstance(deadline, int | float) or not isfinite(deadline):
             raise CustomCodeError(f"deadline() returned {deadline!r}, not a time in nanoseconds")
         return ceil(deadline)  # Rounding down would call `on_timer` before it is due.
 

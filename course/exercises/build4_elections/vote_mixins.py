@@ -53,5 +53,5 @@ class CandidateKeepsLeader:
 
     def on_timer(self: Any, now):
         leader = self.leader
-        super().on_timer(now)  # type: ignore[misc]
+        super().on_timer(now)
         self.leader = leader
