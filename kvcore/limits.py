@@ -188,6 +188,7 @@ DISK_SYNC_MAX_NS: Nanos = 2 * MILLISECOND_NS
 STALL_CPU_NS: Nanos = SLOWDOWN_FACTOR * MINUTE_NS  # CPU time that one statement may use
 STALL_VIRTUAL_NS: Nanos = HOUR_NS  # virtual time in which nothing but keep-alives happened
 TRACE_RECORDS_COUNT = 200_000  # most recent trace records that a simulation keeps
+HISTORY_RECORDS_COUNT = 300_000  # most recent state changes and details, for the player
 PLAYED_RECORDS_COUNT = 13_000  # most recent records that the player loads, under 1 MB
 OPERATIONS_COUNT = 500_000  # most recent operations that `Cluster.operations` returns
 OPERATION_VALUE_BYTES = 256  # recorded prefix of each operation's value

@@ -67,6 +67,20 @@ class FilteredSink(FrozenStruct):
             self.sink(record)
 
 
+class DetailedSink(FrozenStruct):
+    """A trace sink that also requests details: the contents and effects of log entries.
+
+    Details contain user data and are too verbose for the trace. Only the simulator collects them.
+    """
+
+    sink: Sink
+    details: Sink
+
+    def __call__(self, record: Trace) -> None:
+        """Forward an ordinary record."""
+        self.sink(record)
+
+
 def is_quiet(sink: Sink) -> bool:
     """Return whether a sink discards frequent records, so the server can skip creating them."""
     return sink is ignore or isinstance(sink, FilteredSink)

@@ -112,11 +112,13 @@ def group_timeline(
     wire: ExchangeRecorder | None = None,
     servers: Sequence[str] = (),
     heartbeats: bool = False,
+    messages: bool = True,
 ) -> Timeline:
     """Return the events of a bucket's Raft group between two times, for `space_time_diagram`.
 
     Simulator only. Times are seconds since the cluster started. `wire`, from `record`, adds client
     calls. `servers` orders the lanes; by default they are grouped by side of the current partition.
+    `messages=False` omits the arrows between servers, which overlap in a long time span.
 
     Raises:
         ValueError: A time is in the future, or `until` is before `since`.
@@ -136,7 +138,7 @@ def group_timeline(
     ]
     clients, requests = list(wire.servers) if wire else [], _list_key_requests(wire, start)
     calls = [place_call(request, start) for request in requests if request.sent <= end]
-    return timeline_of(
+    timeline = timeline_of(
         simulation.records,
         group_name(bucket),
         servers=servers or sides or tuple(simulation.hosts),
@@ -145,6 +147,9 @@ def group_timeline(
         operations=sorted(calls, key=lambda call: clients.index(call.client)),
         heartbeats=heartbeats,
     )
+    if messages:
+        return timeline
+    return replace(timeline, messages=(), left_out="Messages between servers are not drawn.")
 
 
 class ReplicationStep(FrozenStruct):

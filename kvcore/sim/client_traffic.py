@@ -10,10 +10,12 @@ A client is identified by its inbox prefix, which survives reconnects. It is lab
 connection name, or "client" and a number.
 """
 
+import asyncio
 import re
 from collections import deque
+from collections.abc import Callable
 from functools import partial
-from typing import Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 from nats.aio.client import Client
 
@@ -62,6 +64,29 @@ class ClientTraffic:
         self._client_names: dict[str, str] = {}  # by inbox prefix
         self._names_by_connection: dict[ClientEnd, str] = {}
         self._disconnect_times: dict[str, Nanos] = {}
+        self._timeouts: dict[str, Nanos] = {}  # by reply subject
+
+    def watch_timeouts(self, client: Client, clock: Callable[[], Nanos]) -> None:
+        """Record when the client stops waiting for a reply, which the network doesn't show."""
+        send = client._send_publish  # noqa: SLF001 - no public way
+
+        def on_done(reply_to: str, reply: asyncio.Future[Any]) -> None:
+            if reply.cancelled():
+                self._timeouts[reply_to] = clock()
+
+        def watch_and_send(subject: str, reply_to: str, *args: Any) -> Any:
+            if reply_to and (reply := client._resp_map.get(reply_to.rpartition(".")[2])):  # noqa: SLF001
+                reply.add_done_callback(partial(on_done, reply_to))
+            return send(subject, reply_to, *args)
+
+        client._send_publish = watch_and_send  # noqa: SLF001
+
+    def find_timeout(self, exchange: Exchange) -> Nanos | None:
+        """Return when the client stopped waiting for the reply, or None if it hasn't.
+
+        This precedes `exchange.sent` if the request waited in the client's reconnect buffer.
+        """
+        return self._timeouts.get(exchange.reply_to)
 
     def observe(self, client: ClientEnd, out: Channel, into: Channel) -> None:
         """Record both directions of a new simulated connection."""

@@ -13,13 +13,15 @@ All records of a chunk have the same `id`.
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from heapq import merge
+from itertools import islice
 from typing import Protocol, TypeAlias, assert_never
 
 from msgspec.structs import replace
 
 from kvcore import limits
-from kvcore.jetstream.commands import CommandDecodeError, Publish, decode
 from kvcore.limits import Nanos
+from kvcore.node.consensus.entry_text import describe_entry, split_camel_case
 from kvcore.node.routing.protocol import (
     Frame,
     FrameError,
@@ -33,7 +35,7 @@ from kvcore.node.routing.protocol import (
     RoutedMessage,
 )
 from kvcore.raft.codec import decode_message
-from kvcore.raft.entry import CodecError, Entry, EntryKind
+from kvcore.raft.entry import CodecError, Entry
 from kvcore.raft.messages import (
     AppendEntries,
     AppendReply,
@@ -47,8 +49,8 @@ from kvcore.raft.messages import (
 from kvcore.sim.traced_replica import STATE_CHANGES
 from kvcore.trace import Field, Trace
 
-_MAX_TEXT_LENGTH = 40
 _MAX_DESCRIBED_ENTRIES = 32
+_HISTORY_KINDS = STATE_CHANGES | {"vote", "sync", "partition", "cut", "heal"}
 
 # Time, server, kind, peer, chunk number, data. The garbage collector does not track a tuple of
 # these types.
@@ -72,27 +74,44 @@ class TraceRecords:
         self._records: deque[Trace | _PeerChunk] = deque(maxlen=limits.TRACE_RECORDS_COUNT)
         # Kept separately, so that heartbeats don't push the replicas' history out of the trace.
         self.state_changes: deque[Trace] = deque(maxlen=limits.TRACE_RECORDS_COUNT)
+        # For the player: details, and everything else that it needs to compute the state. Each
+        # record is paired with the number of trace records before it.
+        self._history: deque[tuple[int, Trace]] = deque(maxlen=limits.HISTORY_RECORDS_COUNT)
+        self._count = self._history_count = 0  # including evicted records
         self.has_drift = False  # whether any server's clock has drifted
 
     def append(self, record: Trace) -> None:
         """Add a record, timestamped in simulation time even if its server's clock drifts."""
         if self.has_drift:
             record = replace(record, time=self._clock.now)
-        self._records.append(record)
+        if record.kind in _HISTORY_KINDS:
+            self.append_detail(record)
+        self._store(record)
         if record.kind in STATE_CHANGES:
             self.state_changes.append(record)
 
+    def append_detail(self, record: Trace) -> None:
+        """Add a record that only `newer_than` yields; see `DetailedSink`."""
+        if self.has_drift:
+            record = replace(record, time=self._clock.now)
+        self._history.append((self._count, record))
+        self._history_count += 1
+
+    def _store(self, record: Trace | _PeerChunk) -> None:
+        self._records.append(record)
+        self._count += 1
+
     def sent(self, sender: str, to: str, number: int, data: bytes) -> None:
         """Record that a server sent a chunk of bytes to a peer."""
-        self._records.append((self._clock.now, sender, "peer-send", to, number, data))
+        self._store((self._clock.now, sender, "peer-send", to, number, data))
 
     def arrived(self, sender: str, to: str, number: int, _data: bytes) -> None:
         """Record that a chunk of bytes arrived at a peer."""
-        self._records.append((self._clock.now, to, "peer-receive", sender, number, b""))
+        self._store((self._clock.now, to, "peer-receive", sender, number, b""))
 
     def lost(self, sender: str, to: str, number: int, _data: bytes) -> None:
         """Record that a chunk of bytes was lost on its way to a peer."""
-        self._records.append((self._clock.now, sender, "peer-lost", to, number, b""))
+        self._store((self._clock.now, sender, "peer-lost", to, number, b""))
 
     def __iter__(self) -> Iterator[Trace]:
         for record in self._records:
@@ -105,17 +124,19 @@ class TraceRecords:
         """Return all records except peer messages, which are expensive to decode."""
         return (record for record in self._records if isinstance(record, Trace))
 
-    def newer_than(self, mark: object, *, beats_since: Nanos = 0) -> Iterator[Trace]:
-        """Yield the records after `mark`, an earlier value of `newest`, or all if it was evicted.
+    def newer_than(self, mark: tuple[int, int], *, beats_since: Nanos = 0) -> Iterator[Trace]:
+        """Yield the records and details after `mark`: (0, 0), or an earlier value of `newest`.
 
         For speed, this skips server status frames, and heartbeats sent before `beats_since`.
         """
-        newer: list[Trace | _PeerChunk] = []
-        for record in reversed(self._records):
-            if record is mark:
-                break
-            newer.append(record)
-        for record in reversed(newer):
+        newer = list(islice(reversed(self._records), self._count - mark[0]))
+        history = list(islice(reversed(self._history), self._history_count - mark[1]))
+        others = (
+            (position, record)
+            for position, record in enumerate(reversed(newer), self._count - len(newer))
+            if not (isinstance(record, Trace) and record.kind in _HISTORY_KINDS)
+        )
+        for _, record in merge(reversed(history), others, key=lambda pair: pair[0]):
             if isinstance(record, Trace):
                 yield record
                 continue
@@ -123,9 +144,9 @@ class TraceRecords:
                 yield from self._decode(record)
 
     @property
-    def newest(self) -> object:
+    def newest(self) -> tuple[int, int]:
         """An opaque marker of the current end of the trace, for `newer_than`."""
-        return self._records[-1] if self._records else None
+        return self._count, self._history_count
 
     def start_of(self, count: int) -> Nanos:
         """Return the start time of the last `count` records, or 0 if that is the whole trace."""
@@ -189,7 +210,7 @@ class TraceRecords:
             case Hello():
                 yield {"frame": "hello"}
             case _:
-                yield {"frame": "note", "text": _split_camel_case(type(frame).__name__)}
+                yield {"frame": "note", "text": split_camel_case(type(frame).__name__)}
 
 
 def _has_traffic(chunk: bytes, *, with_heartbeats: bool) -> bool:
@@ -244,27 +265,3 @@ def describe_entries(entries: Sequence[Entry]) -> str:
     return "\n".join(
         f"{entry.term} {describe_entry(entry)}" for entry in entries[:_MAX_DESCRIBED_ENTRIES]
     )
-
-
-def describe_entry(entry: Entry) -> str:
-    """Describe a log entry: "a=1" for a put, "a ✕" for a delete, otherwise its command name."""
-    if entry.kind is not EntryKind.COMMAND:
-        return "no-op" if entry.kind is EntryKind.NOOP else "members"
-    try:
-        command = decode(entry.data)
-    except CommandDecodeError:
-        return "?"
-    if not isinstance(command, Publish):
-        return _split_camel_case(type(command).__name__)
-    key = command.subject
-    if key.startswith("$KV."):
-        key = key.split(".", 2)[-1]
-    if not command.payload and command.header and b"KV-Operation" in command.header:
-        return f"{key} ✕"[:_MAX_TEXT_LENGTH]
-    value = command.payload[:_MAX_TEXT_LENGTH].decode("utf-8", "replace")
-    return f"{key}={value}".replace("\n", "⏎")[:_MAX_TEXT_LENGTH]
-
-
-def _split_camel_case(name: str) -> str:
-    """Convert a name such as CreateConsumer to "create consumer"."""
-    return "".join(f" {char.lower()}" if char.isupper() else char for char in name).strip()

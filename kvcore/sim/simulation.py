@@ -63,7 +63,7 @@ from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Storage
 from kvcore.storage.custom import CustomLogStorage, MakeLog
 from kvcore.storage.memory import MemoryStorage
-from kvcore.trace import Trace
+from kvcore.trace import DetailedSink, Trace
 
 T = TypeVar("T")
 DiskCall: TypeAlias = Literal["write", "sync"]
@@ -167,7 +167,7 @@ class Simulation:
                 factories,
                 seed=seed,
                 sync=settings["sync"],
-                sink=self.records.append,
+                sink=DetailedSink(self.records.append, self.records.append_detail),
                 links=self.links,
             )
             hosts[name].on_client = self._journal_client_event
@@ -232,6 +232,7 @@ class Simulation:
         if "name" in options:
             self.client_names[options["name"]] = None
         client = client or Client()
+        self._network.traffic.watch_timeouts(client, lambda: self.now)
         await client.connect(**options)
         self._clients.append(client)
         return client
@@ -327,6 +328,8 @@ class Simulation:
         """
         replayed = Simulation(**self._settings)
         replayed.run(self.journal.replay(replayed, moment))
+        # Otherwise new clients would draw the inboxes of the replayed ones.
+        replayed.loop.client_rng.seed(f"{self.seed}/client/{moment}")
         return replayed
 
     def _journal_client_event(self, host: str, event: ClientEvent) -> None:

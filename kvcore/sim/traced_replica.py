@@ -1,15 +1,18 @@
 """A replica's Raft state, rebuilt from the trace for `Cluster.raft_states`, diagrams and player."""
 
+from collections.abc import Mapping
+
 from msgspec import Struct
 
 from kvcore.limits import Nanos
-from kvcore.trace import Trace, read_int
+from kvcore.trace import Field, Trace, read_int
 
 STATUS_AFTER = {
     "start": "up",
     "resume": "up",
     "pause": "paused",
     "crash": "crashed",
+    "refused": "crashed",
     "shut-down": "crashed",
     "power-cut": "without power",
 }
@@ -62,12 +65,21 @@ class TracedReplica(Struct):
                 self.commit = read_int(fields, "commit")
             case "snapshot-installed":
                 self._end_log_at(read_int(fields, "index"))
+            case "reset":
+                self._replace_log(fields)
             case "commit":
                 self.commit = read_int(fields, "index")
             case "deadline":
                 self.timer = record.time, read_int(fields, "at")
             case "sync":
                 self.synced = self.last
+
+    def _replace_log(self, fields: Mapping[str, Field]) -> None:
+        first, terms = read_int(fields, "first"), str(fields["terms"]).split()
+        compacted = {index: term for index, term in self.log.items() if index < first}
+        self.log = compacted | dict(enumerate(map(int, terms), first))
+        self.last, self.commit = first + len(terms) - 1, read_int(fields, "commit")
+        self.synced = self.last if fields["cause"] == "snapshot" else min(self.synced, self.last)
 
     def _enter_term(self, term: int) -> None:
         if term != self.term:

@@ -11,6 +11,7 @@ from typing import Literal, TypeAlias
 
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture, Table
+from kvcore.viz.palette import get_term_tint
 from kvcore.viz.svg import WIDTH, Canvas, fit
 
 EntryStatus: TypeAlias = Literal["committed", "uncommitted", "truncated", "removed"]
@@ -149,7 +150,9 @@ def _draw_entry(
     }[entry.state]
     is_removed = entry.state in ("truncated", "removed")
     if boxed:
-        canvas.rect(x, y, _BOX_WIDTH, _BOX_HEIGHT, "boxed")
+        canvas.rect(x, y, _BOX_WIDTH, _BOX_HEIGHT, get_term_tint(entry.term))
+    elif entry.term and not is_removed:
+        canvas.rect(x, y, _BOX_WIDTH, 20, get_term_tint(entry.term))  # only the header
     width = "2" if is_last else "1.2"
     canvas.rect(x, y, _BOX_WIDTH, _BOX_HEIGHT, edge, stroke_width=width)
     if not is_removed:

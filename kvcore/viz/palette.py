@@ -27,6 +27,15 @@ class Token(FrozenStruct):
     sign: str
 
 
+_TERM_TINTS = (  # light and dark; consecutive terms differ in both hue and lightness
+    ("#D3D8DE", "#3F464E"),
+    ("#FBEBB0", "#594A12"),
+    ("#B5D8F7", "#173A5C"),
+    ("#D2F0CD", "#24573A"),
+    ("#DCC8F5", "#432E66"),
+    ("#FFDFCC", "#6B3B24"),
+)
+
 TOKENS = (
     Token("ground", "#FFFFFF", "#111111", "ground", ""),
     Token("fill", "#EDF0F3", "#262B30", "fill", "solid edge: committed"),
@@ -42,6 +51,10 @@ TOKENS = (
     Token("key2", "#8A4B20", "#E0A878", "text", "the key's name, a dashed bar"),
     Token("key3", "#5B6A00", "#C3CF6A", "text", "the key's name, a dotted bar"),
     Token("key4", "#8A3C7E", "#E3A0D8", "text", "the key's name, a bar of two lengths"),
+    *(
+        Token(f"term{number}", light, dark, "fill", "the term's number")
+        for number, (light, dark) in enumerate(_TERM_TINTS, 1)
+    ),
 )
 
 _SANS = 'system-ui,"Segoe UI","Helvetica Neue","DejaVu Sans",Arial,sans-serif'
@@ -51,6 +64,11 @@ _MONO = 'ui-monospace,"DejaVu Sans Mono",Menlo,Consolas,monospace'
 def named(name: str) -> Token:
     """Return the color token with this name."""
     return next(token for token in TOKENS if token.name == name)
+
+
+def get_term_tint(term: int | None) -> str:
+    """Return the CSS class that fills a log entry of this term; `picture.js` does the same."""
+    return f"term{(term - 1) % len(_TERM_TINTS) + 1}" if term else "boxed"
 
 
 def contrast(first: str, second: str) -> float:

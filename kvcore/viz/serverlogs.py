@@ -11,12 +11,14 @@ from msgspec.structs import replace
 
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture, Table
+from kvcore.viz.palette import get_term_tint
 from kvcore.viz.servercard import RoleLabel, get_role_color
 from kvcore.viz.svg import WIDTH, Canvas
 from kvcore.viz.text_width import lines, shortened
 
 _LEFT, _NAME_WIDTH, _TOP = 16, 132, 44
 _BOX_WIDTH, _BOX_HEIGHT, _PITCH = 62, 40, 66
+_HEADER_HEIGHT = 18  # the part of an uncommitted entry that is tinted
 _ROW, _TRUNCATED_ROW = 64, 56
 COLUMNS_COUNT = int((WIDTH - _NAME_WIDTH - 8) // _PITCH)  # including the ellipsis column
 _HEAD_COUNT = 2  # entries shown before the ellipsis
@@ -185,9 +187,10 @@ class _Row(FrozenStruct):
         canvas, x, y = self.canvas, self.x(entry.index), self.y
         ink = "leader-edge" if self.log.role == "leader" and not self.log.down else "ink-edge"
         if entry.index <= self.log.commit:
-            canvas.rect(x, y, _BOX_WIDTH, _BOX_HEIGHT, "boxed")
+            canvas.rect(x, y, _BOX_WIDTH, _BOX_HEIGHT, get_term_tint(entry.term))
             canvas.rect(x, y, _BOX_WIDTH, _BOX_HEIGHT, ink, stroke_width="1.6")
         else:
+            canvas.rect(x, y, _BOX_WIDTH, _HEADER_HEIGHT, get_term_tint(entry.term))
             canvas.rect(x, y, _BOX_WIDTH, _BOX_HEIGHT, f"{ink} dashed", stroke_width="1.6")
         self._draw_entry_text(entry, y, "")
 
@@ -227,7 +230,7 @@ class _Row(FrozenStruct):
 def _draw_legend(
     canvas: Canvas, y: float, logs: Sequence[ServerLog], pointers: Sequence[Pointers]
 ) -> float:
-    parts = ["▌ commit index"]
+    parts = ["t and color: term", "▌ commit index"]
     if any(entry.index > log.commit for log in logs for entry in log.entries):
         parts.append("dashed: not known to be committed")
     if any(log.truncated for log in logs):

@@ -103,6 +103,17 @@ def lab(tab):
     assert thrown == []
 
 
+@pytest.fixture
+def measure_spare_height(lab):
+    """Resize to 1440×900; yield a function for the notebook's visible height minus an element's."""
+    before = lab.page.viewport_size
+    lab.page.set_viewport_size({"width": 1440, "height": 900})
+    yield lambda element: element.evaluate(
+        "element => element.closest('.jp-Notebook').clientHeight - element.offsetHeight"
+    )
+    lab.page.set_viewport_size(before)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
     """On failure, save a screenshot and add the end of the lesson's text to the report."""

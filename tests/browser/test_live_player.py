@@ -70,3 +70,17 @@ def test_client_puts_typed_value(lab, shown):
     shown.get_by_role("button", name="put or get").click()
     shown.locator(".values:has-text('size = 10')").wait_for()
     assert lab.run("print((await kv.get('size')).value)") == "b'10'\n"
+
+
+def test_five_servers_fit_a_laptop_screen_and_shutdown_is_reported(lab, measure_spare_height):
+    lab.open(LESSON)
+    lab.run(BUCKET.replace("3", "5"))
+    shown = lab.page.locator(".kv-player")
+    shown.locator(".values:has-text('blue')").wait_for()
+    shown.locator('[data-key^="entry n5"]').first.wait_for()
+    shown.locator('[data-key="server n5"]').click()
+    shown.get_by_role("button", name="crash n5").click()
+    shown.locator("pre").wait_for()
+    assert measure_spare_height(shown) >= 0
+    lab.js("await lesson.sessionContext.shutdown();")
+    shown.get_by_role("alert").filter(has_text="kernel").wait_for()

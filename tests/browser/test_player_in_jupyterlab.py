@@ -104,6 +104,7 @@ def test_diagram_updates_while_cell_runs(lab, tmp_path):
         "    await kv.put('colour', b'red')"
     )
     shown.locator(".values:has-text('colour = red')").wait_for()
+    assert shown.get_by_role("alert", include_hidden=True).text_content() == ""  # only busy
     end.touch()
     lab.finish()
     assert lab.errors() == []
@@ -133,9 +134,60 @@ def test_player_replays_closed_cluster(lab):
     shown = lab.page.locator(".kv-player")
     lab.run("cluster.close()")
     shown.get_by_role("button", name="Play", exact=True).click()
-    shown.locator(".explained:has-text('This cluster is closed')").wait_for()
+    shown.locator(".notice:has-text('This cluster is closed')").wait_for()
     shown.get_by_role("button", name="one event back").focus()
     lab.page.keyboard.press("Home")
     shown.get_by_role("button", name="election").click()
     shown.locator(".told [aria-current]:has-text('its election timer expired')").wait_for()
     assert lab.errors() == []
+
+
+@pytest.mark.parametrize("command", ["restartKernel", "shutdown"])
+def test_player_reports_that_its_kernel_is_gone(lab, command, screenshots):
+    lab.open(LESSON)
+    lab.run(BUCKET + "player(cluster)")
+    shown = lab.page.locator(".kv-player[data-follows]")
+    shown.locator('[data-key="server n1"]').click()
+    shown.get_by_role("button", name="crash n1").wait_for()
+    lab.js(f"await lesson.sessionContext.{command}();")
+    notice = shown.get_by_role("alert").filter(has_text="kernel")
+    notice.wait_for()
+    shown.locator('[data-key="server n2"]').click()
+    assert notice.is_visible()
+    assert shown.locator("[data-verb]").count() == 0
+    shown.screenshot(path=screenshots / "player-without-kernel.png")
+    lab.page.keyboard.press("Home")  # the recording still plays
+    assert shown.get_by_role("slider").get_attribute("data-at") == "0"
+
+
+SPLIT = """
+await cluster.move_leader("b", "n1")
+for number in range(8):
+    await kv.put(f"key{number}", b"1")
+near = await cluster.connect(server="n1", name="near")
+minority = await near.jetstream(timeout=1).key_value("b")
+await cluster.partition(["n1", "n2"])
+await asyncio.gather(minority.put("colour", b"red"), return_exceptions=True)
+await cluster.crash("n5")
+player(cluster)
+"""
+
+
+def test_forked_player_of_five_servers_fits_a_laptop_screen(lab, measure_spare_height, screenshots):
+    lab.open(LESSON)
+    lab.run(BUCKET.replace("=3", "=5") + SPLIT)
+    shown = lab.page.locator(".kv-player[data-follows]")
+    shown.get_by_role("button", name="one event back").click()
+    shown.get_by_role("button", name="fork here").click()
+    shown.locator("pre:has-text('rewind')").wait_for()
+    shown.locator('[data-key="server n2"]').click()
+    for method in ("pause", "resume"):
+        shown.get_by_role("button", name=f"{method} n2").click()
+        shown.locator(f"pre:has-text('{method}')").wait_for()
+    shown.press("End")
+    assert shown.locator(".values button").count() == 9
+    assert measure_spare_height(shown) >= 0
+    for theme in ("light", "dark"):
+        lab.theme(theme)
+        shown.evaluate("player => player.scrollIntoView()")
+        lab.page.screenshot(path=screenshots / f"player-of-five-{theme}.png")

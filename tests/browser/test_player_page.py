@@ -1,6 +1,7 @@
 """The player's saved HTML page works without a server or a network."""
 
 import asyncio
+import json
 from random import Random
 
 import pytest
@@ -10,9 +11,11 @@ from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.cluster_player.events import EventReader
 from kvcore.lab.cluster_player.page import bundle_scripts
 from kvcore.lab.cluster_player.player import player
-from kvcore.lab.cluster_player.state import state_after
+from kvcore.lab.cluster_player.state import apply, state_after
 from kvcore.sim.simulation import Simulation
+from kvcore.viz.palette import get_term_tint, named
 from tests.browser.conftest import FLAGS
+from tests.support.observed_run import observe_run
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
 
@@ -47,7 +50,14 @@ def run(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def page(chromium, run):
+def observed_runs():
+    single = observe_run(1, seed=1, faults={"crash": 1, "power-cut": 1})
+    return {1: single, 3: observe_run(3, seed=1), 5: observe_run(5, seed=1)}
+
+
+@pytest.fixture(scope="module")
+def page(chromium, run, observed_runs):
+    # Requests the runs first: simulations cannot start while Playwright's event loop runs.
     from playwright.sync_api import sync_playwright
 
     with sync_playwright() as playwright:
@@ -71,6 +81,49 @@ def test_page_state_matches_python_at_random_times(page, run):
             moment,
         )
         assert shown == state_after(each.change for each in recording.events if each.at <= moment)
+
+
+# Feeds the updates to a new player, then visits each state backward and forward.
+FIND_MISMATCHES = """text => {
+    const [[first, ...updates], states] = JSON.parse(text);
+    const root = document.body.appendChild(document.createElement("div"));
+    const other = new player.constructor(root, first);
+    for (const part of updates) other.extend(part);
+    root.remove();
+    const isEqual = (a, b) => typeof a === "object" && typeof b === "object"
+        ? Object.keys({...a, ...b}).every(key => isEqual(a[key], b[key])) : a === b;
+    return [...states.toReversed(), ...states].filter(([count, state]) => {
+        other.playback.goTo(0, count);
+        return !isEqual(other.playback.state, JSON.parse(state));
+    }).map(([count]) => count);
+}"""
+
+
+@pytest.mark.parametrize("servers", [1, 3, 5])
+def test_page_state_matches_python_after_every_event_of_a_fault_run(page, observed_runs, servers):
+    run, state, states = observed_runs[servers], {}, []
+    for count, event in enumerate(run.recording.events, 1):
+        if event.change:
+            apply(state, event.change)
+            states.append((count, json.dumps(state)))
+    assert len(states) > 100
+    assert page.evaluate(FIND_MISMATCHES, json.dumps([run.parts, states])) == []
+
+
+@pytest.mark.parametrize("theme", ["dark", "light"])
+def test_entries_have_the_number_and_tint_of_their_term(page, theme):
+    page.emulate_media(color_scheme=theme)
+    page.locator(".kv-player").press("End")
+    entries = page.locator('[data-key^="entry"]').evaluate_all(
+        r"""entries => entries.map(entry => [
+            Number(entry.textContent.match(/term (\d+)/)[1]),
+            getComputedStyle(entry.querySelector("rect")).fill,
+        ])"""
+    )
+    assert len(dict(entries)) > 2
+    for term, fill in entries:
+        color = getattr(named(get_term_tint(term)), theme)
+        assert fill == f"rgb{tuple(bytes.fromhex(color[1:]))}"
 
 
 def test_keys_step_from_event_to_event(page):

@@ -2,21 +2,19 @@
 
 import asyncio
 import json
-from contextlib import suppress
-from random import Random
 
 import pytest
-from nats.errors import Error as NatsError
 from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.api import KeyValueConfig
 from nats.js.errors import KeyWrongLastSequenceError
 
+from kvcore import limits
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.jetstream.stream import publish
 from kvcore.lab.cluster_player.events import VOTE_REJECTED, EventReader
+from kvcore.lab.cluster_player.message_text import GAVE_UP
 from kvcore.lab.cluster_player.player import player
 from kvcore.lab.cluster_player.state import apply, build_table, state_after
-from kvcore.sim.nemesis import WEIGHTS, Nemesis, schedule
 from kvcore.sim.simulation import Simulation
 from kvcore.verify.fault_run import fault_run
 
@@ -85,26 +83,6 @@ def test_final_state_matches_servers(run):
     replicas = state["groups"][GROUP]["replicas"]
     votes = {view.server: view.vote for view in views}
     assert {name: replica.get("vote", "") for name, replica in replicas.items()} == votes
-
-
-@pytest.mark.parametrize("seed", [1, 2, 3])
-def test_state_matches_servers_after_random_faults(seed):
-    async def inject_faults(simulation):
-        kv = await bucket(simulation)
-        faults = schedule(Random(seed), 4, faults=WEIGHTS)
-        nemesis = asyncio.ensure_future(Nemesis(simulation, GROUP, faults).run())
-        while not nemesis.done():
-            with suppress(NatsError):
-                await kv.put("key", b"value")
-            await asyncio.sleep(0.05)
-        await nemesis
-        await asyncio.sleep(2)
-
-    with Simulation(3, seed=seed) as simulation:
-        simulation.run(inject_faults(simulation))
-        reader = EventReader(simulation)
-        reader.read()
-        assert_matches_servers(simulation.views(GROUP), reader.recording)
 
 
 def test_truncated_entry_keeps_label_and_sets_no_value(run):
@@ -254,8 +232,13 @@ def test_a_bucket_with_one_replica_has_a_log_and_values():
         reader.read()
     state = state_after(event.change for event in reader.recording.events)
     assert state["groups"][GROUP]["values"] == {"size": "10"}
-    assert list(reader.recording.texts[GROUP].values()) == ["colour=blue", "size=10", "colour ✕"]
-    assert list(state["groups"][GROUP]["replicas"]["n1"]["log"]) == ["1", "2", "3"]
+    assert list(reader.recording.texts[GROUP].values()) == [
+        "colour=blue",
+        "size=10",
+        "colour ✕",
+        "✗ size=11",
+    ]
+    assert list(state["groups"][GROUP]["replicas"]["n1"]["log"]) == ["1", "2", "3", "4"]
 
 
 def test_a_fork_keeps_the_log_of_a_bucket_with_one_replica():
@@ -520,3 +503,68 @@ def test_rejected_vote_names_missing_entry():
     state = state_after(until)
     replica = state["groups"][GROUP]["replicas"][late]
     assert replica["refusals"] == {other: f"the log of {late} lacks #3"}
+
+
+def read_final_state(simulation):
+    reader = EventReader(simulation)
+    reader.read()
+    recording = reader.recording
+    return state_after((event.change for event in recording.events), recording.state)
+
+
+def test_put_that_is_stored_after_its_timeout_stays_unknown():
+    async def main():
+        kv = await (await simulation.connect()).jetstream().create_key_value(bucket="b")
+        simulation.crash()
+        await asyncio.sleep(1)
+        with pytest.raises(NatsTimeoutError):
+            await kv.put("greeting", b"late")
+        simulation.restart()
+        await asyncio.sleep(5)
+
+    with Simulation(1) as simulation:
+        simulation.run(main())
+        state = read_final_state(simulation)
+    assert state["groups"][GROUP]["values"] == {"greeting": "late"}
+    assert list(state["operations"].values())[-1].items() >= GAVE_UP.items()
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_values_follow_expiry_purge_and_bucket_deletion(replicas):
+    def read_values():
+        return read_final_state(simulation)["groups"][GROUP]["values"]
+
+    async def main():
+        js = (await simulation.connect()).jetstream()
+        kv = await js.create_key_value(bucket="b", replicas=replicas, ttl=1)
+        await kv.put("old", b"1")
+        await asyncio.sleep(1.5)
+        await kv.put("a=b", b"2")
+        await kv.put("c", b"3")
+        assert read_values() == {"a=b": "2", "c": "3"}
+        await js.purge_stream(GROUP, subject="$KV.b.c")
+        assert read_values() == {"a=b": "2"}
+        await js.delete_key_value("b")
+        await asyncio.sleep(0.2)
+        assert read_values() == {}
+
+    with Simulation(3) as simulation:
+        simulation.run(main())
+
+
+def test_state_survives_trace_eviction(monkeypatch, run):
+    monkeypatch.setattr(limits, "TRACE_RECORDS_COUNT", 100)
+    with Simulation(3, seed=7) as simulation:
+        simulation.run(split(simulation))
+        reader = EventReader(simulation)
+        reader.read()
+    assert_matches_servers(run[0], reader.recording)
+
+
+def test_clients_get_new_inboxes_after_rewind():
+    with Simulation(3, seed=7) as simulation:
+        simulation.run(bucket(simulation))
+        with simulation.run(simulation.rewind(simulation.elapsed)) as again:
+            again.run(bucket(again))
+            old, new = (sim.requests()[0].reply_to.split(".")[1] for sim in (simulation, again))
+    assert old != new

@@ -1,8 +1,9 @@
 import pytest
 
 from kvcore.jetstream.commands import Publish, Purge, encode
+from kvcore.node.consensus.entry_text import describe_entry
 from kvcore.raft.entry import Entry, EntryKind
-from kvcore.sim.message_trace import describe_entries, describe_entry
+from kvcore.sim.message_trace import describe_entries
 
 
 def entry(command=None, kind=EntryKind.COMMAND, data=b"") -> Entry:

@@ -170,10 +170,10 @@ def test_log_diff_distinguishes_truncation_from_compaction():
 
 
 def test_committed_entries_are_solid_and_uncommitted_dashed():
-    log = ServerLog("n1", (LogEntry(1, 1, "a=1"), LogEntry(2, 1, "a=2")), 1, "leader", 1)
+    log = ServerLog("n1", (LogEntry(1, 1, "a=1"), LogEntry(2, 2, "a=2")), 1, "leader", 2)
     picture = server_logs([log], pointers=[])
     boxes = [each.get("class") for each in ET.fromstring(picture.svg).iter(f"{SVG}rect")]
-    assert boxes == ["ground", "boxed", "leader-edge", "leader-edge dashed"]
+    assert boxes == ["ground", "term1", "leader-edge", "term2", "leader-edge dashed"]
     assert [row[-1] for row in picture.table.rows] == ["committed", "not committed"]
 
 

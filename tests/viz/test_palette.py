@@ -2,7 +2,15 @@ import re
 
 import pytest
 
-from kvcore.viz.palette import GRAPHIC_CONTRAST, TEXT_CONTRAST, TOKENS, contrast, named, stylesheet
+from kvcore.viz.palette import (
+    GRAPHIC_CONTRAST,
+    TEXT_CONTRAST,
+    TOKENS,
+    contrast,
+    get_term_tint,
+    named,
+    stylesheet,
+)
 
 
 def carriers(use):
@@ -50,3 +58,10 @@ def test_font_size_is_at_least_11_pixels():
     sizes = [int(size) for size in re.findall(r"font(?:-size)?:(\d+)px", stylesheet())]
     assert sizes
     assert min(sizes) >= 11
+
+
+@pytest.mark.parametrize("theme", ["light", "dark"])
+def test_nearby_terms_have_distinct_readable_tints(theme):
+    tints = {getattr(named(get_term_tint(term)), theme) for term in range(4, 10)}
+    assert len(tints) == 6
+    assert min(contrast(getattr(named("ink"), theme), tint) for tint in tints) >= TEXT_CONTRAST

@@ -2,6 +2,7 @@
 
     player.py        the notebook entry point
     events.py        converts the simulator's trace to player events
+    bucket.py        computes a bucket's values from applied entries
     recording.py     the events, heartbeats and timers of a run
     state.py         computes the cluster state from events
     widget.py        the notebook widget for a running simulation

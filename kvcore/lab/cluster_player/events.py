@@ -6,35 +6,35 @@ Example:
     >>> whole_run = reader.recording.part()
 """
 
-import json
 import re
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from kvcore.jetstream.stream.stream import Stream
 from kvcore.lab.client_calls import describe
+from kvcore.lab.cluster_player.bucket import CommittedBucket
 from kvcore.lab.cluster_player.message_text import (
+    GAVE_UP,
     describe_read_check,
     describe_request,
     describe_rpc,
+    describe_timeout,
 )
 from kvcore.lab.cluster_player.recording import PlayerEvent, Recording, RecordingOffset
 from kvcore.lab.cluster_player.state import StatePatch, prune_state, state_after
 from kvcore.limits import PLAYED_RECORDS_COUNT, SECOND_NS, Nanos
-from kvcore.node.node import Node
-from kvcore.sim.client_traffic import WatchDelivery
+from kvcore.sim.client_traffic import ClientTraffic, WatchDelivery
 from kvcore.sim.exchange_recorder import Exchange
-from kvcore.sim.peer_messages import MessageReader, TracedMessage
+from kvcore.sim.peer_messages import MessageReader
 from kvcore.sim.simulation import Simulation
 from kvcore.sim.traced_replica import STATUS_AFTER, TracedReplica
-from kvcore.sim.views import ReplicaView
 from kvcore.trace import Field, Trace, read_int
 from kvcore.viz.replay import sides_of
 
 _MICROSECOND_NS = 1000
 _REJECTED = "✗ "  # prefix of a committed entry whose write was rejected
-CALL_KINDS = ("request", "answer", "answered", "stored")  # event kinds of client calls
+CALL_KINDS = ("request", "answer", "answered", "closed")  # event kinds of client calls
 VOTE_REJECTED = "refused VoteReply"  # event kind of a vote rejected for a new reason
 _WRITE = re.compile(r"\$KV\.([^.]+)\.(.+)")
 _READ = re.compile(r"\$JS\.API\.(STREAM\.MSG|DIRECT)\.GET\.KV_")
@@ -51,17 +51,16 @@ class EventReader:
         self._simulation = simulation
         self._since = since or simulation.records.start_of(PLAYED_RECORDS_COUNT)
         self._began = simulation.now - simulation.elapsed
-        self._mark: object = None
+        self._mark = (0, 0)
         self._replicas: dict[tuple[str, str], TracedReplica] = {}
-        self._committed: dict[str, _CommittedLog] = {}  # by group
-        self._syncs: dict[str, list[int]] = {}  # fsync times since the last `read`, by server
-        self._started_at: dict[str, int] = {}
+        self._buckets = defaultdict[str, CommittedBucket](CommittedBucket)  # by group
+        self._commits: dict[str, PlayerEvent] = {}  # the latest, by group
+        self._starts: dict[str, PlayerEvent] = {}  # the latest, by server
         policies = [host.sync_policy for host in simulation.hosts.values()]
         self._disk_suffix = " on disk" if set(policies) == {"always"} else ""
         self._in_flight: dict[tuple[str, str, Field], list[PlayerEvent]] = {}
         self._beats: dict[tuple[str, str, Field], int] = {}  # offsets into `recording.beats`
         self._messages = MessageReader()
-        self._unlabeled: dict[tuple[str, int, int], list[PlayerEvent]] = {}  # appends lacking text
         # The latest vote request and rejection, by (group, sender, receiver).
         self._vote_requests: dict[tuple[str, str, str], Mapping[str, Field]] = {}
         self._rejections: dict[tuple[str, str, str], str] = {}
@@ -69,7 +68,6 @@ class EventReader:
         self._earliest = 0  # the time of the first event that this `read` changes
         self._first_beat = 0
         self._calls = _CallReader(self.microseconds)
-        self._single_replicas = _SingleReplicaReader(simulation, self.microseconds)
         self.recording = Recording(tuple(simulation.hosts), simulation.seed, group=group)
         if since:
             self.recording.shown = self.microseconds(since)
@@ -83,21 +81,15 @@ class EventReader:
                 for group, servers in recording.timers.items()
                 for name, times in servers.items()
             },
-            texts={group: len(texts) for group, texts in recording.texts.items()},
+            texts={group: dict(texts) for group, texts in recording.texts.items()},
         )
         self._earliest, self._first_beat = recording.end, len(recording.beats)
-        requests = self._simulation.requests()
-        deliveries, closed = self._simulation.deliveries(), self._simulation.closed_clients()
-        calls = self._calls.read(requests, deliveries, closed)
-        is_first = self._mark is None
+        traffic = self._simulation.loop.network.traffic
+        calls = self._calls.read(traffic, self._simulation.closed_clients())
+        is_first = self._mark == (0, 0)
         for record in records.newer_than(self._mark, beats_since=self._since):
             self._handle_record(record)
         self._mark = records.newest
-        stored = self._single_replicas.read(
-            requests, recording.texts, self._syncs, self._started_at
-        )
-        self._syncs.clear()
-        calls = [*stored, *calls]
         recording.events += calls
         recording.events.sort(key=lambda event: event.at)
         if is_first and self._since:
@@ -136,9 +128,6 @@ class EventReader:
         reader.recording.events.insert(
             0, PlayerEvent(self.recording.begin, "before", change=before)
         )
-        reader.recording.texts = {
-            group: dict(texts) for group, texts in self.recording.texts.items()
-        }
         reader._calls = self._calls.forked(reader.microseconds)
         return reader
 
@@ -158,7 +147,7 @@ class EventReader:
                 self._on_send(record)
             case "peer-receive" | "peer-lost":
                 self._on_delivery(record)
-            case "crash" | "power-cut" | "pause" | "start" | "resume":
+            case kind if kind in STATUS_AFTER:
                 self._on_server_status(record)
             case "partition" | "cut" | "heal":
                 self._on_network_change(record)
@@ -168,8 +157,10 @@ class EventReader:
                 group.setdefault(record.server, []).extend((self.microseconds(record.time), until))
             case "sync":
                 self._on_sync(record)
-            case "role" | "vote" | "log" | "append" | "truncate" | "commit" | "step-down":
+            case "role" | "vote" | "append" | "truncate" | "commit" | "step-down":
                 self._on_raft_record(record)
+            case "entry" | "effect" | "reset" | "removal":
+                self._on_detail(record)
             case "swap":
                 rules = str(record.fields["rules"]).replace(" ", ", ")
                 self._add_event(record, "rule", f"{record.server} switches rules: {rules}")
@@ -184,22 +175,25 @@ class EventReader:
         state = STATUS_AFTER[record.kind]
         descriptions = {
             "crash": f"{name} crashes; what it wrote stays on its disk",
+            "refused": f"{name} refuses to start with the data on its disk",
+            "shut-down": f"{name} shuts down",
             "power-cut": f"{name} loses power; what it had not synced may be lost",
             "pause": f"{name} is paused; its connections stay open",
             "resume": f"{name} resumes",
             "start": f"{name} starts",
         }
         change: dict[str, Any] = {"machines": {name: {"state": state}}}
+        kind = "start" if state == "up" else "fault"
+        event = self._add_event(record, kind, descriptions[record.kind], change=change)
         if record.kind == "start":
-            self._started_at[name] = self.microseconds(record.time)
+            self._starts[name] = event
             groups = [group for group, server in self._replicas if server == name]
             for group in groups:
                 self._replicas[group, name].apply(record)
-            roles = {"role": "follower", "votes": None}
-            change["groups"] = {group: {"replicas": {name: roles}} for group in groups}
-        self._add_event(
-            record, "start" if state == "up" else "fault", descriptions[record.kind], change=change
-        )
+            # Its disk may lack a replica. `_on_reset` restores the roles of those that it opens.
+            change["groups"] = {
+                group: {"replicas": {name: {"role": None, "votes": None}}} for group in groups
+            }
 
     def _on_network_change(self, record: Trace) -> None:
         fields = record.fields
@@ -249,13 +243,7 @@ class EventReader:
             case "append":
                 self._on_append(record, replica)
             case "truncate":
-                text = "never committed, and the leader doesn't have it"
-                self._on_truncate(
-                    record, replica, read_int(fields, "from"), f"truncates {{}}: {text}"
-                )
-            case "log" if read_int(fields, "last") < replica.last:
-                text = "restarts without {}: it was not on disk yet"
-                self._on_truncate(record, replica, read_int(fields, "last") + 1, text)
+                self._on_truncate(record, replica)
             case "commit":
                 self._on_commit(record, replica)
 
@@ -296,8 +284,6 @@ class EventReader:
     def _on_append(self, record: Trace, replica: TracedReplica) -> None:
         fields, group = record.fields, str(record.fields["group"])
         first, last, term = (read_int(fields, name) for name in ("first", "last", "term"))
-        if first == 1:  # each log begins with the group's members, which are never sent
-            self.recording.texts.setdefault(group, {}).setdefault(f"1.{term}", "members")
         entries = dict.fromkeys(range(first, last + 1), term)
         replica.apply(record)
         change = {"log": {str(index): term for index in entries}, "last": last}
@@ -310,52 +296,32 @@ class EventReader:
         if first == last:
             text = self.recording.texts.get(group, {}).get(f"{first}.{term}", "")
             event.text = f"{event.text} {text}".rstrip()
-            if not text:
-                self._unlabeled.setdefault((group, first, term), []).append(event)
 
-    def _on_truncate(
-        self, record: Trace, replica: TracedReplica, start: int, sentence: str
-    ) -> None:
-        group = str(record.fields["group"])
+    def _on_truncate(self, record: Trace, replica: TracedReplica) -> None:
+        group, start = str(record.fields["group"]), read_int(record.fields, "from")
         removed = {index: term for index, term in replica.log.items() if index >= start}
+        status = "it was committed, but" if start <= replica.commit else "never committed, and"
         replica.apply(record)
-        change, text = _describe_loss(removed, self.recording.texts.get(group, {}))
+        change, labels = _describe_loss(removed, self.recording.texts.get(group, {}))
         change |= {"last": replica.last, "synced": replica.synced, "commit": replica.commit}
-        self._add_event(
-            record,
-            "loss",
-            f"{record.server} {sentence.format(text)}",
-            change=self._build_patch(record, change),
-        )
+        text = f"{record.server} truncates {labels}: {status} the leader doesn't have it"
+        self._add_event(record, "loss", text, change=self._build_patch(record, change))
 
     def _on_commit(self, record: Trace, replica: TracedReplica) -> None:
         group, index = str(record.fields["group"]), read_int(record.fields, "index")
-        texts = self.recording.texts.setdefault(group, {})
-        committed = self._committed.setdefault(group, _CommittedLog(texts))
-        new_entries = {
-            position: replica.log[position]
-            for position in range(replica.commit + 1, index + 1)
-            if position in replica.log and committed.terms.get(position) != replica.log[position]
-        }
+        term = replica.log.get(index, 0)
+        label = self.recording.texts.get(group, {}).get(f"{index}.{term}", "")
         replica.apply(record)
-        for position, term in new_entries.items():
-            entry_id, text = f"{position}.{term}", texts.get(f"{position}.{term}", "")
-            if self._calls.was_rejected(text, self.microseconds(record.time)):
-                texts[entry_id] = _REJECTED + text
-        change: dict[str, Any] = self._build_patch(record, {"commit": index})  # type: ignore[assignment]
-        if not new_entries:
-            summary = f"{record.server} learns that #{index} is committed"
-            self._add_event(record, "learn", summary, change=change)
-            return
-        if values := committed.add(new_entries):
-            change["groups"][group]["values"] = values
-        summary = f"#{index} {texts.get(f'{index}.{replica.log.get(index)}', '')}".rstrip()
-        if index == 1:
-            summary = f"{record.server} begins its log with the list of members"
-            self._add_event(record, "learn", summary, change=change)
-            return
-        reason = self._explain_commit(group, index, replica.log.get(index, 0))
-        self._add_event(record, "commit", f"{summary} is committed{reason}", change=change)
+        change = self._build_patch(record, {"commit": index})
+        if self._buckets[group].effects.get(index, {}).get("term") == term:
+            text = f"{record.server} learns that #{index} is committed"
+            self._add_event(record, "learn", text, change=change)
+        elif (index, label) == (1, "members"):
+            text = f"{record.server} begins its log with the list of members"
+            self._add_event(record, "learn", text, change=change)
+        else:
+            text = f"#{index} {label} is committed{self._explain_commit(group, index, term)}"
+            self._commits[group] = self._add_event(record, "commit", text, change=change)
 
     def _explain_commit(self, group: str, index: int, term: int) -> str:
         """Explain why an entry is committed; a learner's rule may commit without a majority."""
@@ -364,6 +330,8 @@ class EventReader:
             for (group_name, name), replica in self._replicas.items()
             if group_name == group
         }
+        if len(replicas) == 1:
+            return ": there is only one replica"
         holders = [name for name, replica in replicas.items() if replica.log.get(index) == term]
         if 2 * len(holders) > len(replicas):
             synced = [name for name in holders if replicas[name].synced >= index]
@@ -373,7 +341,6 @@ class EventReader:
         return f", though only {' and '.join(holders)} {'has' if len(holders) == 1 else 'have'} it"
 
     def _on_sync(self, record: Trace) -> None:
-        self._syncs.setdefault(record.server, []).append(self.microseconds(record.time))
         changed = {}
         for (group, server), replica in self._replicas.items():
             if server == record.server and replica.synced != replica.last:
@@ -381,6 +348,66 @@ class EventReader:
                 changed[group] = {"replicas": {server: {"synced": replica.last}}}
         if changed:
             self._add_event(record, "sync", change={"groups": changed})
+
+    # Details: the contents of logs and buckets.
+
+    def _on_detail(self, record: Trace) -> None:
+        group, fields = str(record.fields["group"]), record.fields
+        texts = self.recording.texts.setdefault(group, {})
+        entry_id = f"{fields.get('index')}.{fields.get('term')}"
+        match record.kind:
+            case "entry" if texts.get(entry_id) != f"{_REJECTED}{fields['text']}":
+                texts[entry_id] = str(fields["text"])
+            case "effect" if self._buckets[group].effects.get(read_int(fields, "index")) != fields:
+                self._on_effect(record, group)
+                if fields.get("rejected"):
+                    texts[entry_id] = _REJECTED + texts.get(entry_id, "").removeprefix(_REJECTED)
+            case "reset":
+                self._on_reset(record, group)
+            case "removal":
+                self._replicas.pop((group, record.server), None)
+                change = {"replicas": {record.server: None}, "values": self._revert_lost(group)}
+                text = f"{record.server} deletes its replica"
+                self._add_event(record, "role", text, change={"groups": {group: change}})
+
+    def _on_effect(self, record: Trace, group: str) -> None:
+        if not (values := self._buckets[group].apply(record.fields)):
+            return
+        event = self._commits.get(group)  # stepping to a commit should show its values
+        if event is None or event.at != self.microseconds(record.time):
+            event = self._add_event(record, "apply", change={"groups": {group: {}}})
+        event.change["groups"][group].setdefault("values", {}).update(values)
+
+    def _on_reset(self, record: Trace, group: str) -> None:
+        name, cause = record.server, record.fields["cause"]
+        replica = self._get_replica(group, name)
+        before = dict(replica.log)
+        replica.apply(record)
+        lost = {index: term for index, term in before.items() if replica.log.get(index) != term}
+        change, labels = _describe_loss(lost, self.recording.texts[group])
+        added = sorted(replica.log.items() - before.items())
+        change["log"] |= {str(index): term for index, term in added}
+        change |= {"last": replica.last, "synced": replica.synced, "commit": replica.commit}
+        if cause == "start":
+            kind = "loss" if lost else "learn"
+            text = f"{name} restarts without {labels}: not on its disk" if lost else ""
+            self._restore_role(record, group)
+        else:
+            change["truncated"] = None
+            action = "discards its log" if cause == "wipe" else "installs a snapshot"
+            kind, text = "learn", f"{name} {action} to catch up with the leader"
+        patch = {"replicas": {name: change}, "values": self._revert_lost(group)}
+        self._add_event(record, kind, text, change={"groups": {group: patch}})
+
+    def _restore_role(self, record: Trace, group: str) -> None:
+        start = self._starts.get(record.server)
+        if start and start.at == self.microseconds(record.time) and group in start.change["groups"]:
+            start.change["groups"][group]["replicas"][record.server]["role"] = "follower"
+
+    def _revert_lost(self, group: str) -> dict[str, Field]:
+        """Undo committed entries that are no longer in any log, and return the changed values."""
+        ends = [replica.last for (name, _), replica in self._replicas.items() if name == group]
+        return self._buckets[group].revert(max(ends, default=0) + 1)
 
     # Messages between servers.
 
@@ -397,7 +424,6 @@ class EventReader:
                 endpoints = servers.index(record.server), servers.index(to)
                 self.recording.beats += [self.microseconds(record.time), None, *endpoints]
             return
-        self._label_entries(message)
         label, text = describe_rpc(record.server, to, fields, self._disk_suffix)
         if message.is_empty:
             label, text = describe_read_check(record.server, to, fields)
@@ -462,14 +488,6 @@ class EventReader:
         )
         self._in_flight.setdefault(chunk, []).append(event)
 
-    def _label_entries(self, message: TracedMessage) -> None:
-        texts = self.recording.texts.setdefault(message.group, {})
-        for (index, term), text in message.texts.items():
-            texts[f"{index}.{term}"] = text
-            for event in self._unlabeled.pop((message.group, index, term), []):
-                event.text = f"{event.text} {text}"
-                self._earliest = min(self._earliest, event.at)
-
     def _on_delivery(self, record: Trace) -> None:
         messages = self._messages.finish(record)
         if not messages:
@@ -496,7 +514,7 @@ class _CallReader:
         self._pending: dict[int, Exchange] = {}
         self.clients: dict[str, str] = {}  # client names, by reply subject
         self._calls: dict[str, list[str]] = {}  # the numbers of a client's calls
-        self.rejected: list[tuple[int, int, str]] = []  # writes: (sent, replied, entry text)
+        self._abandoned: set[int] = set()  # the numbers of pending calls that timed out
         self._exchange_count = 0
         self._send_times: list[Nanos] = []  # when each call began
         self._delivery_count = 0
@@ -505,19 +523,21 @@ class _CallReader:
         """Return a reader for a forked simulation that continues the call numbering."""
         return _CallReader(to_micros, self._first + self._exchange_count)
 
-    def read(
-        self,
-        exchanges: list[Exchange],
-        deliveries: list[WatchDelivery],
-        closed: Mapping[str, Nanos],
-    ) -> list[PlayerEvent]:
+    def read(self, traffic: ClientTraffic, closed: Mapping[str, Nanos]) -> list[PlayerEvent]:
         """Return the new events; `closed` maps client names to the times they closed."""
+        exchanges, deliveries = traffic.exchanges(), traffic.deliveries()
         events: list[PlayerEvent] = []
         for index in range(self._exchange_count, len(exchanges)):
             self._send_times.append(exchanges[index].sent)
-            events += self._on_request(self._first + index, exchanges[index])
+            timeout = traffic.find_timeout(exchanges[index])
+            events += self._on_request(self._first + index, exchanges[index], timeout)
         self._exchange_count = len(exchanges)
         for number, exchange in list(self._pending.items()):
+            timeout = traffic.find_timeout(exchange)
+            if timeout is not None and number not in self._abandoned:
+                self._abandoned.add(number)
+                if timeout <= closed.get(exchange.client, timeout):
+                    events.append(self._on_timeout(number, exchange, timeout))
             if exchange.received is not None:
                 del self._pending[number]
                 events += self._on_reply(number, exchange)
@@ -531,28 +551,27 @@ class _CallReader:
         # At equal times, a reply comes before the client's next request.
         return sorted(events, key=lambda event: (event.at, event.kind == "request"))
 
-    def was_rejected(self, text: str, at: int) -> bool:
-        """Return whether the write committed at `at` was rejected by its precondition."""
-        return any(
-            sent <= at <= answered and text == entry[: len(text)] and text
-            for sent, answered, entry in self.rejected
-        )
+    def _on_timeout(self, number: int, exchange: Exchange, at: Nanos) -> PlayerEvent:
+        change = _build_call_patch(number, exchange, GAVE_UP)
+        text = describe_timeout(exchange)
+        return PlayerEvent(self._to_micros(at), "answered", text, change=change)
 
-    def _on_request(self, number: int, exchange: Exchange) -> list[PlayerEvent]:
+    def _on_request(
+        self, number: int, exchange: Exchange, timeout: Nanos | None
+    ) -> list[PlayerEvent]:
         if not (text := describe_request(exchange)):
             return []
-        operation = {"client": exchange.client, "text": text, "outcome": "unknown", "answer": ""}
-        change = {
-            "clients": {exchange.client: {"server": exchange.server}},
-            "operations": {str(number): operation},
-        }
+        is_late = timeout is not None and timeout <= exchange.sent
+        result = GAVE_UP if is_late else {"outcome": "unknown", "answer": ""}
+        change = _build_call_patch(number, exchange, result)
+        suffix = ": it has given up, but the request was still in its buffer" if is_late else ""
         self._pending[number] = exchange
         self._calls.setdefault(exchange.client, []).append(str(number))
         self.clients[exchange.reply_to] = exchange.client
         request = PlayerEvent(
             self._to_micros(exchange.sent),
             "request",
-            f"{exchange.client} {text}, through {exchange.server}",
+            f"{exchange.client} {text}, through {exchange.server}{suffix}",
             change=change,
             sender=exchange.client,
             receiver=exchange.server,
@@ -598,13 +617,10 @@ class _CallReader:
             "a reply": "done",
             "rejected, 503": "rejected, no responders",
         }.get(call.answer, call.answer)
-        if call.outcome == "failed" and (write := _WRITE.fullmatch(exchange.subject)):
-            text = f"{write[2]}={exchange.payload.decode('utf-8', 'replace')}"
-            self.rejected.append(
-                (self._to_micros(exchange.sent), self._to_micros(exchange.answered), text)
-            )
         change = {"operations": {str(number): {"outcome": call.outcome, "answer": answer}}}
         received = f"{exchange.client} receives the reply: {answer}"
+        if number in self._abandoned:
+            change, received = {}, f"{exchange.client} ignores the reply: it has already given up"
         reply_event = PlayerEvent(
             self._to_micros(exchange.answered),
             "answer",
@@ -620,142 +636,12 @@ class _CallReader:
         ]
 
 
-class _SingleReplicaReader:
-    """A reader that reconstructs the logs of single-replica buckets from client replies.
-
-    An entry's index is the revision that the client received. Writes without a reply are missed.
-    """
-
-    def __init__(self, simulation: Simulation, to_micros: Callable[[Nanos], int]) -> None:
-        self._simulation = simulation
-        self._to_micros = to_micros
-        self._writes: list[Exchange] = []
-        self._exchange_count = 0
-        self._logs: dict[str, _CommittedLog] = {}
-
-    def read(
-        self,
-        exchanges: list[Exchange],
-        texts: dict[str, dict[str, str]],
-        syncs: Mapping[str, list[int]],
-        started: Mapping[str, int],
-    ) -> list[PlayerEvent]:
-        """Return the new events, given each server's fsync times and latest start time."""
-        new = exchanges[self._exchange_count :]
-        self._exchange_count = len(exchanges)
-        self._writes += [exchange for exchange in new if _WRITE.fullmatch(exchange.subject)]
-        events: list[PlayerEvent] = []
-        for group in dict.fromkeys([*self._logs, *map(_group_of, self._writes)]):
-            running = [view for view in self._simulation.views(group) if view.role]
-            if not running:
-                continue  # the replica count is unknown until a replica is running
-            view = running[0]
-            answered = [
-                write
-                for write in self._writes
-                if write.received is not None and _group_of(write) == group
-            ]
-            self._writes = [exchange for exchange in self._writes if exchange not in answered]
-            if len(view.voters) > 1:
-                continue
-            log = self._logs.setdefault(group, _CommittedLog(texts.setdefault(group, {})))
-            for exchange in answered:
-                events += self._on_store(exchange, view, log, started[view.server])
-            events += self._report_loss(
-                view, log, self._last_revision(view) + 1, started[view.server]
-            )
-            for at in syncs.get(view.server, ()):
-                events += self._on_sync(view, log, at)
-        return events
-
-    def _last_revision(self, view: ReplicaView) -> int:
-        node = self._simulation.hosts[view.server].node
-        assert isinstance(node, Node)
-        stream = node.groups[view.group].machine
-        assert isinstance(stream, Stream)
-        return stream.last_seq
-
-    def _on_store(
-        self, exchange: Exchange, view: ReplicaView, log: "_CommittedLog", started: int
-    ) -> list[PlayerEvent]:
-        key = exchange.subject.split(".", 2)[2]
-        ack = json.loads(exchange.answer or b"{}")
-        if "error" in ack or "seq" not in ack:
-            return []
-        revision = ack["seq"]
-        lost = self._report_loss(view, log, revision, started)
-        text = f"{key}={exchange.payload.decode('utf-8', 'replace')}"
-        if b"KV-Operation" in exchange.headers:
-            text = f"{key} ✕"
-        log.texts[f"{revision}.{view.term}"] = text
-        assert exchange.answered is not None
-        at = self._to_micros(exchange.answered)
-        log.unsynced[revision] = at
-        replica = {"role": "leader", "term": view.term, "log": {str(revision): view.term}}
-        replica |= {"last": revision, "commit": revision}
-        change = {"replicas": {view.server: replica}, "values": log.add({revision: view.term})}
-        text = f"{view.server} stores #{revision} {text}: it is the only replica"
-        return [*lost, self._build_event(view, at, "stored", text, change)]
-
-    def _on_sync(self, view: ReplicaView, log: "_CommittedLog", at: int) -> list[PlayerEvent]:
-        """Mark the entries stored before an fsync as durable."""
-        revisions = [revision for revision, stored in log.unsynced.items() if stored <= at]
-        if not revisions:
-            return []
-        for revision in revisions:
-            del log.unsynced[revision]
-        change = {"replicas": {view.server: {"synced": max(revisions)}}}
-        return [self._build_event(view, at, "sync", "", change)]
-
-    def _report_loss(
-        self, view: ReplicaView, log: "_CommittedLog", first: int, started: int
-    ) -> list[PlayerEvent]:
-        """Report the entries from revision `first` on as lost at the server's latest start."""
-        removed = {index: term for index, term in log.terms.items() if index >= first}
-        if not removed:
-            return []
-        replica, summary = _describe_loss(removed, log.texts)
-        replica |= dict.fromkeys(("last", "commit", "synced"), first - 1)
-        log.unsynced = {index: at for index, at in log.unsynced.items() if index < first}
-        change = {"replicas": {view.server: replica}, "values": log.remove(first)}
-        text = f"{view.server} restarts without {summary}: not on disk before the power cut"
-        return [self._build_event(view, started, "loss", text, change)]
-
-    def _build_event(
-        self, view: ReplicaView, at: int, kind: str, text: str, change: Mapping[str, Any]
-    ) -> PlayerEvent:
-        return PlayerEvent(at, kind, text, view.group, change={"groups": {view.group: change}})
-
-
-class _CommittedLog:
-    """The committed entries of a Raft group, and the key values that they produce.
-
-    An entry that was committed can be lost if servers ack before they sync.
-    """
-
-    def __init__(self, texts: dict[str, str]) -> None:
-        self.texts = texts  # by "index.term"
-        self.terms: dict[int, int] = {}  # by index
-        self.unsynced: dict[int, int] = {}  # store times of unsynced entries, by index
-
-    def add(self, entries: Mapping[int, int]) -> dict[str, str | None]:
-        """Add entries, replacing any conflicting suffix, and return the changed values."""
-        first = min(entries)
-        lost = self.remove(first) if first in self.terms else {}
-        self.terms |= entries
-        return lost | _replay_values([self._text(index) for index in entries])
-
-    def remove(self, first: int) -> dict[str, str | None]:
-        """Remove the entries from index `first` on, and return the affected keys' values."""
-        removed = [index for index in self.terms if index >= first]
-        keys = _replay_values([self._text(index) for index in removed])
-        for index in removed:
-            del self.terms[index]
-        remaining = _replay_values([self._text(index) for index in self.terms])
-        return {key: remaining.get(key) for key in keys}
-
-    def _text(self, index: int) -> str:
-        return self.texts.get(f"{index}.{self.terms[index]}", "")
+def _build_call_patch(number: int, exchange: Exchange, result: Mapping[str, str]) -> StatePatch:
+    operation = {"client": exchange.client, "text": describe_request(exchange), **result}
+    return {
+        "clients": {exchange.client: {"server": exchange.server}},
+        "operations": {str(number): operation},
+    }
 
 
 def _describe_loss(
@@ -765,24 +651,6 @@ def _describe_loss(
     terms = {str(index): term for index, term in removed.items()}
     labels = (f"#{index} {texts.get(f'{index}.{term}', '')}" for index, term in removed.items())
     return {"log": dict.fromkeys(terms), "truncated": terms}, ", ".join(map(str.rstrip, labels))
-
-
-def _group_of(write: Exchange) -> str:
-    return f"KV_{write.subject.split('.')[1]}"
-
-
-def _replay_values(texts: list[str]) -> dict[str, str | None]:
-    """Return the key values that a sequence of entries produces; None means deleted."""
-    values: dict[str, str | None] = {}
-    for text in texts:
-        if text.startswith(_REJECTED):
-            continue
-        key, is_put, value = text.partition("=")
-        if is_put:
-            values[key] = value
-        elif text.endswith(" ✕"):
-            values[text.removesuffix(" ✕")] = None
-    return values
 
 
 def _format_range(first: int, last: int) -> str:

@@ -14,13 +14,29 @@ function isCellRunning(notebook) {
   return Boolean(isBusy) || prompts.some((prompt) => prompt.textContent.includes("*"));
 }
 
+const KERNEL_GONE = "The kernel has stopped or restarted, so this cluster no longer exists. Run the setup cells and this section again to control a new one.";
+const GONE_STATUSES = ["restarting", "autorestarting", "terminating", "dead"];
+const kernelExits = new WeakMap(); // by the widget's `part`, which outlives its views
+
+// Resolve when the widget's kernel is gone. A timeout would mistake a long cell for that.
+function waitForKernelExit(model) {
+  const part = model.get("part");
+  if (!kernelExits.has(part)) {
+    kernelExits.set(part, new Promise((resolve) => {
+      const kernel = model.widget_manager?.kernel;
+      kernel?.statusChanged?.connect((_, status) => GONE_STATUSES.includes(status) && resolve());
+      kernel?.disposed?.connect(() => resolve());
+    }));
+  }
+  return kernelExits.get(part);
+}
+
 class KernelConnection {
   constructor(model, element) {
     this.model = model;
     this.element = element; // the player's root element
     this.waiting = []; // messages held back while a cell runs
     this.idlePolls = 2; // consecutive polls that found no running cell
-    this.lines = [];
     this.isAdvancing = false; // a request to advance time is pending
     this.isSettling = false; // playing after a click, until the cluster is idle
   }
@@ -50,13 +66,9 @@ class KernelConnection {
   handleUpdate(player, { part, said, failed, closed, isForked }) {
     this.isAdvancing = false;
     player.root.dataset.follows = ""; // the kernel now pushes updates
-    if (closed) {
-      player.live = null; // playback only from here on
-      player.hint = closed;
-      player.pause();
-    }
-    if (failed || closed || isForked) player.explain(failed || closed || "");
-    if (said) this.lines.push(said);
+    if (closed) player.disconnect(closed);
+    if (failed || isForked) player.explain(failed || "");
+    if (said) player.appendPython(said);
     if (part) player.extend(part);
     if (said && !isForked) {
       player.play();
@@ -67,10 +79,6 @@ class KernelConnection {
 
   renderActions(player) {
     return player.isInPresent ? this.renderFaultButtons(player) : this.fork(player);
-  }
-
-  python() {
-    return escaped(this.lines.slice(-6).join("\n"));
   }
 
   button(label, ...commands) {
@@ -133,12 +141,19 @@ export default {
     const player = part.lacks ? new RealServerPlayer(root, part, live) : new Player(root, part, live);
     const onMessage = (message) => live.handleUpdate(player, message);
     model.on("msg:custom", onMessage);
-    live.send({ do: "read" }); // the run may have advanced since the widget was created
+    let isKernelGone = false;
+    waitForKernelExit(model).then(() => {
+      isKernelGone = true;
+      clearTimeout(live.timer);
+      player.disconnect(KERNEL_GONE);
+    });
+    live.waiting.push({ do: "read" }); // the run may have advanced since the widget was created
+    live.timer = setTimeout(() => live.flush()); // canceled above if the kernel is already gone
     return () => {
       clearTimeout(live.timer);
       model.off("msg:custom", onMessage);
       // JupyterLab may render an output twice, and remove the first view before it has subscribed.
-      if (!live.waiting.some((message) => message.do === "read")) model.send({ do: "leave" });
+      if (!isKernelGone && !live.waiting.some((message) => message.do === "read")) model.send({ do: "leave" });
     };
   },
 };

@@ -25,7 +25,7 @@ from kvcore.cluster.observer import Bucket, MonitorReply, Observation, Observer,
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.replicas import INTERNAL_CLIENT
 from kvcore.lab.client_calls import describe
-from kvcore.lab.cluster_player.message_text import describe_request
+from kvcore.lab.cluster_player.message_text import GAVE_UP, describe_request, describe_timeout
 from kvcore.lab.cluster_player.recording import PlayerEvent
 from kvcore.lab.cluster_player.state import PlayerState
 from kvcore.sim.client_traffic import ClientTraffic
@@ -341,6 +341,7 @@ class LiveCalls:
         """Return a callback that records a client's traffic."""
         end = _ClientSide()
         self._real.append(client)
+        self._traffic.watch_timeouts(client, time.monotonic_ns)
 
         def listener(kind: str, data: bytes) -> None:
             end.client = _get_client_name(client)
@@ -363,7 +364,12 @@ class LiveCalls:
         exchanges.clear()  # otherwise they accumulate for the cluster's lifetime
         events = [event for exchange in new for event in self._on_request(exchange)]
         for number, exchange in list(self._pending.items()):
-            if exchange.received is not None:
+            if (timeout := self._traffic.find_timeout(exchange)) is not None:
+                del self._pending[number]
+                self._set_result(number, GAVE_UP)
+                text = describe_timeout(exchange)
+                events.append(PlayerEvent(self._to_micros(timeout), "answered", text))
+            elif exchange.received is not None:
                 del self._pending[number]
                 events.append(self._on_reply(number, exchange))
         self._prune()
@@ -384,13 +390,14 @@ class LiveCalls:
             )
         ]
 
+    def _set_result(self, number: int, result: dict[str, str]) -> None:
+        call = self.operations.get(str(number), {}) | result
+        self.operations = self.operations | {str(number): call}
+
     def _on_reply(self, number: int, exchange: Exchange) -> PlayerEvent:
         call = describe(exchange)
         answer = "done" if call.answer == "a reply" else call.answer
-        result = {"outcome": call.outcome, "answer": answer}
-        self.operations = self.operations | {
-            str(number): self.operations.get(str(number), {}) | result
-        }
+        self._set_result(number, {"outcome": call.outcome, "answer": answer})
         assert exchange.received is not None
         return PlayerEvent(
             self._to_micros(exchange.received),

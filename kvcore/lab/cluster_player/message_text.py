@@ -6,6 +6,7 @@ from kvcore.lab.client_calls import describe
 from kvcore.sim.exchange_recorder import Exchange
 from kvcore.trace import Field
 
+GAVE_UP = {"outcome": "unknown", "answer": "timed out"}  # the result of an abandoned call
 _CREATE = "$JS.API.STREAM.CREATE.KV_"
 
 
@@ -15,6 +16,11 @@ def describe_request(exchange: Exchange) -> str:
         return f"creates the bucket {exchange.subject.removeprefix(_CREATE)}"
     text = describe(exchange).request.replace(" if it is still #", " if it is still revision ")
     return "" if text.startswith("asks ") else text
+
+
+def describe_timeout(exchange: Exchange) -> str:
+    """Describe that a client stopped waiting for a reply."""
+    return f"{exchange.client} gives up ({describe_request(exchange)}): the outcome is unknown"
 
 
 def describe_rpc(

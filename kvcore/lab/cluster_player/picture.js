@@ -7,9 +7,11 @@ const SIGNS = { leader: "▲", candidate: "●", "pre-candidate": "○", followe
 const OUTCOMES = { ok: "✓", failed: "✗", unknown: "?" };
 const KINDS = { "no-op": " (each leader begins its term with one)", members: " (the list of the bucket's servers)" };
 const BEAT_MS = 180; // how long a heartbeat stays visible, at any speed
-const ROW_HEIGHT = 57; // pixels per log
+const ROW_HEIGHT = 42; // pixels per log; five logs must fit a laptop screen
+const TERM_TINTS_COUNT = 6; // as in palette.py
 const CLIENT_WIDTH = 150;
 
+const termTint = (term) => (term > 0 ? `term${((term - 1) % TERM_TINTS_COUNT) + 1}` : "boxed");
 const escaped = (text) => String(text).replace(/[&<>"]/g, (c) => `&#${c.charCodeAt(0)};`);
 const clipped = (text, count) => (text.length > count ? `${text.slice(0, count - 1)}…` : text);
 
@@ -77,16 +79,16 @@ class Picture {
     const width = this.sceneWidth;
     const names = this.clientNames();
     const places = {};
-    const top = 92;
-    const ringHeight = servers.length > 3 ? 250 : servers.length > 1 ? 180 : 40;
-    this.sceneHeight = top + ringHeight + 96;
+    const ringHeight = servers.length > 2 ? 140 : 0;
+    const middle = servers.length > 3 ? 165 : 145;
+    this.sceneHeight = middle + ringHeight / 2 + 54;
     servers.forEach((name, index) => {
       const angle = ((index - 0.5) / servers.length) * 2 * Math.PI - Math.PI / 2; // two on top
       const [x, y] = servers.length === 1 ? [0, 0] : [Math.cos(angle), Math.sin(angle)];
-      places[name] = { x: width / 2 + x * Math.min(width * 0.36, 260), y: top + 40 + ringHeight / 2 + y * (ringHeight / 2), r: 32 };
+      places[name] = { x: width / 2 + x * Math.min(width * 0.36, 260), y: middle + y * (ringHeight / 2), r: 27 };
     });
     names.forEach((name, index) => {
-      places[name] = { x: ((index + 0.5) / names.length) * width, y: 22, r: 24, isClient: true };
+      places[name] = { x: ((index + 0.5) / names.length) * width, y: 12, r: 24, isClient: true };
     });
     return places;
   }
@@ -179,14 +181,13 @@ class Picture {
     const replaced = isUp && this.successorOf(name) ? ", replaced" : "";
     const votes = Object.keys(replica.votes ?? {}).length;
     const count = this.replicasCount();
-    const counted = role === "candidate" && votes ? `${votes} of ${count} votes` : "";
+    const counted = role === "candidate" && votes ? `, ${votes} of ${count} votes` : "";
     const term = replica.term ? `term ${replica.term}` : "";
     return `<g ${this.buttonAttributes(`server ${name}`, this.describeServer(name, machine, replica))}>
       <circle cx="${x}" cy="${y}" r="${r}" class="node ${color}-edge ${isUp ? "" : "dashed"} ${role === "leader" ? "leads" : ""}"/>
-      <text x="${x}" y="${y + (term ? 0 : 5)}" text-anchor="middle" class="big ${isUp ? "" : "struck"}">${escaped(name)}</text>
-      <text x="${x}" y="${y + 16}" text-anchor="middle" class="small">${term}</text>
-      <text x="${x}" y="${y + r + 20}" text-anchor="middle" class="bold halo ${color}">${SIGNS[role] ?? ""} ${role}${replaced}</text>
-      <text x="${x}" y="${y + r + 35}" text-anchor="middle" class="small halo ${color}">${counted}</text></g>`;
+      <text x="${x}" y="${y + (term ? -2 : 5)}" text-anchor="middle" class="big ${isUp ? "" : "struck"}">${escaped(name)}</text>
+      <text x="${x}" y="${y + 12}" text-anchor="middle" class="small">${term}</text>
+      <text x="${x}" y="${y + r + 20}" text-anchor="middle" class="bold halo ${color}">${SIGNS[role] ?? ""} ${role}${replaced}${counted}</text></g>`;
   }
 
   describeServer(name, machine, replica) {
@@ -214,15 +215,17 @@ class Picture {
     const own = all.map(([, call]) => call).filter((call) => call.client === name);
     const calls = own.slice(-2).map((call, index) => {
       const color = { ok: "client", failed: "lost", unknown: "unknown" }[call.outcome];
-      const answer = call.outcome === "unknown" ? "no reply yet" : call.answer.replace("stored as ", "");
+      const answer = call.answer.replace("stored as ", "") || "no reply yet";
       const description = `${OUTCOMES[call.outcome]} ${call.text}: ${answer}`;
-      const line = clipped(description, Math.floor(width / 5.9));
-      const top = y + 10 + index * 20;
+      const length = Math.floor(width / 5.9);
+      const request = clipped(call.text, Math.max(12, length - answer.length - 4)); // the answer matters more
+      const line = clipped(`${OUTCOMES[call.outcome]} ${request}: ${answer}`, length);
+      const top = y + 7 + index * 20;
       return `<g><title>${escaped(description)}</title><rect x="${x - width / 2}" y="${top}" width="${width}" height="17" rx="8" class="pill ${color}-edge ${call.outcome === "unknown" ? "dotted" : ""}"/>
         <text x="${x}" y="${top + 12.5}" text-anchor="middle" class="small ${color}">${escaped(line)}</text></g>`;
     });
     const open = own.filter((call) => call.outcome === "unknown").length;
-    const description = `${name} is a client; its last request went to ${server}. ${open ? `It has no reply to ${open} of its calls, so the outcome is unknown.` : "All its calls were answered."}`;
+    const description = `${name} is a client; its last request went to ${server}. ${open ? `The outcome of ${open} of its calls is unknown: no reply arrived in time.` : "All its calls were answered."}`;
     return `<g ${this.buttonAttributes(`client ${name}`, description)}>
       <text x="${x}" y="${y}" text-anchor="middle" class="bold client">${escaped(name.startsWith("client") ? name : `client ${name}`)}</text>${calls.join("")}</g>`;
   }
@@ -273,8 +276,8 @@ class Picture {
   // Interpolate a point between the edges of the sender and the receiver.
   between(from, to, part) {
     const [a, b] = [this.places[from], this.places[to]];
-    const top = a.isClient ? a.y + 56 : a.y;
-    const end = b.isClient ? b.y + 56 : b.y;
+    const top = a.isClient ? a.y + 50 : a.y;
+    const end = b.isClient ? b.y + 50 : b.y;
     const length = Math.hypot(b.x - a.x, end - top) || 1;
     const start = (a.isClient ? 0 : a.r + 14) / length;
     const stop = 1 - (b.isClient ? 0 : b.r + 14) / length;
@@ -284,7 +287,7 @@ class Picture {
 
   drawLogs() {
     const { servers, texts } = this.playback.recording;
-    const rows = servers.filter((name) => this.replicas[name]);
+    const rows = servers.filter((name) => this.replicas[name]?.role);
     const known = texts[this.group] ?? {};
     const longest = Math.max(...Object.values(known).map((text) => text.length), 0);
     const box = Math.min(130, Math.max(84, 14 + 7.6 * longest)); // as wide as its text, within limits
@@ -301,12 +304,12 @@ class Picture {
         const term = replica.log?.[index];
         const truncatedTerm = replica.truncated?.[index];
         if (term) boxes.push(this.entry(name, index, term, known[`${index}.${term}`] ?? "", { x, top, box }));
-        if (truncatedTerm) boxes.push(this.removed(name, index, truncatedTerm, known[`${index}.${truncatedTerm}`] ?? "", { x, top, box }));
+        if (truncatedTerm && truncatedTerm !== term) boxes.push(this.removed(name, index, truncatedTerm, known[`${index}.${truncatedTerm}`] ?? "", { x, top, box }));
       }
       const isUp = this.playback.state.machines?.[name]?.state === "up";
       const role = isUp ? replica.role : this.playback.state.machines?.[name]?.state;
-      return `<g><text x="0" y="${top + 16}" class="bold">${escaped(name)}</text>
-        <text x="0" y="${top + 31}" class="small ${isUp ? (role === "leader" ? "leader" : "follower") : "lost"}">${SIGNS[role] ?? ""} ${role}</text></g>`;
+      return `<g><text x="0" y="${top + 12}" class="bold">${escaped(name)}</text>
+        <text x="0" y="${top + 26}" class="small ${isUp ? (role === "leader" ? "leader" : "follower") : "lost"}">${SIGNS[role] ?? ""} ${role}</text></g>`;
     });
     const [names, entries] = this.logs.children;
     fill(names, titles);
@@ -320,21 +323,22 @@ class Picture {
     const isCommitted = index <= (replica.commit ?? 0);
     const isSynced = index <= (replica.synced ?? 0) || text === "members"; // a log begins on disk
     const ofTerm = term > 0 ? `term ${term}` : ""; // some servers don't report terms
-    const refusal = text.startsWith("✗") ? " The write was rejected when it was applied, and changed nothing." : "";
-    const what = `#${index} ${text || "an entry"}${KINDS[text] ?? ""}${ofTerm && `, of ${ofTerm}`}, in the log of ${server}`;
-    const status = isCommitted ? "committed: a majority has it." : `not committed as far as ${server} knows: it may still be truncated.`;
+    const refusal = text.startsWith("✗") ? " The write changed nothing: when it was applied, it was rejected or found to be a duplicate." : "";
+    const what = `#${index} ${text || "an entry"}${KINDS[text] ?? (text.endsWith(" ✕") ? " (a delete or purge)" : "")}${ofTerm && `, of ${ofTerm}`}, in the log of ${server}`;
+    const status = isCommitted ? `committed, as far as ${server} knows.` : `not committed as far as ${server} knows: it may still be truncated.`;
     const description = `${what}: ${status}${isSynced ? "" : ` It is not on the disk of ${server} yet: it could be lost in a power cut.`}${refusal}`;
-    const mark = isSynced || replica.truncated?.[index] ? "" : `<text x="${x + 2}" y="${top + 47}" class="small unknown">not on disk</text>`;
+    const mark = isSynced || replica.truncated?.[index] ? "" : `<text x="${x + 2}" y="${top + 39}" class="small unknown">not on disk</text>`;
     return `<g ${this.buttonAttributes(`entry ${server} ${index}`, description)}>
-      <rect x="${x}" y="${top}" width="${box}" height="36" rx="3" class="entry ${isCommitted ? "committed" : "dashed open"}"/>
-      <text x="${x + 5}" y="${top + 13}" class="small">#${index}</text>
-      <text x="${x + box - 5}" y="${top + 13}" class="small" text-anchor="end">${ofTerm}</text>
-      <text x="${x + 5}" y="${top + 29}" class="bold">${escaped(clipped(text, Math.floor((box - 10) / 7.8)))}</text>${mark}</g>`;
+      <rect x="${x}" y="${top}" width="${box}" height="${isCommitted ? 29 : 14}" rx="3" class="${termTint(term)}"/>
+      <rect x="${x}" y="${top}" width="${box}" height="29" rx="3" class="entry ${isCommitted ? "" : "dashed"}"/>
+      <text x="${x + 5}" y="${top + 11}" class="small">#${index}</text>
+      <text x="${x + box - 5}" y="${top + 11}" class="small" text-anchor="end">${ofTerm}</text>
+      <text x="${x + 5}" y="${top + 25}" class="bold">${escaped(clipped(text, Math.floor((box - 10) / 7.8)))}</text>${mark}</g>`;
   }
 
   removed(server, index, term, text, { x, top, box }) {
-    const description = `#${index} ${text || "an entry"}, of term ${term}, was truncated from the log of ${server}: it was never committed.`;
+    const description = `#${index} ${text || "an entry"}, of term ${term}, was truncated from the log of ${server}, or lost with its unsynced writes.`;
     return `<g ${this.buttonAttributes(`removed ${server} ${index}`, description)}><title>${escaped(description)}</title>
-      <text x="${x + 2}" y="${top + 47}" class="small lost">× <tspan class="struck">${escaped(clipped(text || `#${index}`, Math.floor((box - 16) / 6.6)))}</tspan></text></g>`;
+      <text x="${x + 2}" y="${top + 39}" class="small lost">× <tspan class="struck">${escaped(clipped(text || `#${index}`, Math.floor((box - 16) / 6.6)))}</tspan></text></g>`;
   }
 }

@@ -12,6 +12,7 @@ const HINT = "Click a server, a link, a log entry or a value for an explanation.
 const LEGEND = [
   "The arc around a follower is its election timer: the time left until it starts an election.",
   "An entry with a dashed border isn't committed, as far as that server knows.",
+  "An entry's color shows its term. ✕ after a key is a delete; ✗ before it is a write that changed nothing.",
   "Small gray dots are heartbeats. Larger ones are messages; hollow ones are replies.",
   "Above the slider: • a commit, ○ an election timeout, ⊘ a rejected vote, × a fault or a loss, ✓ the end of a fault, and the leader of each term.",
   "The slider and playback stretch busy periods and compress idle ones.",
@@ -31,7 +32,6 @@ export class Player {
     this.live = live;
     this.playback = new Playback(part);
     this.speed = 1;
-    this.hint = HINT; // shown while nothing is selected
     this.isPlaying = false;
     this.target = null; // the event to stop at: {at, count}
     this.reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
@@ -74,15 +74,20 @@ export class Player {
       <div class="scale"></div>
       <input type="range" min="0" step="1" aria-label="moment">
       <div class="now"></div>
-      <div class="both"><div class="scene"><svg role="group" aria-label="Clients and servers"></svg></div><ol class="told" aria-label="What happened"></ol></div>
+      <div class="both"><div class="scene"><svg role="group" aria-label="Clients and servers"></svg></div>
+        <div class="side"><ol class="told" aria-label="What happened"></ol><pre aria-label="Equivalent Python" tabindex="0" hidden></pre></div>
+      </div>
       <p class="explained" role="status"></p>
       <p class="heard" role="status"></p>
+      <p class="notice" role="alert"></p>
       <div class="hands verbs"></div>
-      <div class="logs"><svg role="group" aria-label="The servers' logs"><g></g><g></g></svg><p class="folded"></p></div>
+      <div class="logs"><svg role="group" aria-label="The servers' logs"><g></g><g></g></svg></div>
       <p class="values"></p>
-      <pre aria-label="Equivalent Python" hidden></pre>
-      <details class="table"><summary>Show as a table</summary><div class="twin"></div></details>
-      <details><summary>Legend</summary><ul class="signs">${LEGEND.map((item) => `<li>${item}</li>`).join("")}</ul></details>`;
+      <div class="footer">
+        <details class="table"><summary>Show as a table</summary><div class="twin"></div></details>
+        <details><summary>Legend</summary><ul class="signs">${LEGEND.map((item) => `<li>${item}</li>`).join("")}</ul></details>
+        <p class="folded"></p>
+      </div>`;
     this.part = (name) => this.root.querySelector(name);
     this.slider = this.part("input");
     this.root.addEventListener("click", (event) => this.onClick(event));
@@ -374,14 +379,27 @@ export class Player {
   // Show a message until the next click or key press; if it is empty, describe the selection.
   explain(sentence) {
     this.note = sentence;
-    this.part(".explained").textContent = sentence || (this.picture.chosen ? this.describeChosen() : this.hint);
+    this.part(".explained").textContent = sentence || (this.picture.chosen ? this.describeChosen() : HINT);
+  }
+
+  // Switch to playback only, and keep the reason on display.
+  disconnect(reason) {
+    this.live = null;
+    this.pause();
+    this.part(".notice").textContent = reason;
+    this.explain("");
+    this.drawActions();
+  }
+
+  appendPython(code) {
+    const listing = this.part("pre");
+    listing.append(`${code}\n`);
+    listing.hidden = false;
+    listing.scrollTop = listing.scrollHeight;
   }
 
   drawActions() {
     const html = this.live ? this.live.renderActions(this) : "";
-    const python = this.live?.python() ?? "";
-    if (python) this.part("pre").innerHTML = python;
-    this.part("pre").hidden = !python;
     if (html === this.actionsHtml) return;
     this.actionsHtml = html;
     const panel = this.part(".hands");
@@ -403,7 +421,7 @@ export class Player {
     // Scroll to the newest event, but only if needed: setting scrollTop forces a layout.
     if (this.isScrolled && this.playback.count !== this.drawnCount) this.part(".told").scrollTop = 0;
     this.drawnCount = this.playback.count;
-    this.part(".told").style.maxHeight = `${this.picture.isWide ? this.picture.sceneHeight : 150}px`;
+    this.part(".side").style.height = `${this.picture.isWide ? this.picture.sceneHeight : 200}px`;
     fill(this.part(".values"), this.values());
     this.move();
     this.drawTable();
@@ -498,8 +516,8 @@ export class Player {
     };
     for (const [number, event] of recording.events.entries()) {
       const replicas = event.change?.groups?.[this.picture.group]?.replicas ?? {};
-      for (const [name, { role }] of Object.entries(replicas)) if (role && role !== "leader") end(name, event.at);
-      for (const [name, { state }] of Object.entries(event.change?.machines ?? {})) if (state !== "up") end(name, event.at);
+      for (const [name, replica] of Object.entries(replicas)) if (!replica || (replica.role && replica.role !== "leader")) end(name, event.at);
+      for (const [name, { state }] of Object.entries(event.change?.machines ?? {})) if (state !== "up" && state !== "paused") end(name, event.at);
       if (!this.isShown(event)) continue;
       if (event.kind === "election") {
         const [[name, replica]] = Object.entries(replicas);
@@ -513,8 +531,8 @@ export class Player {
       const [x, stop, last] = [toX(at), toX(next), toX(until)];
       const label = stop - x > 110 ? `▲ ${name}, term ${term}` : stop - x > 34 ? `▲ ${name}` : "";
       const late = last > stop + 1 ? `<rect x="${stop}" y="36" width="${last - stop}" height="3" class="leader"><title>${escaped(name)} doesn't know yet that it was replaced</title></rect>` : "";
-      return `<g data-event="${number}" class="thing"><rect x="${x}" y="17" width="${Math.max(1, stop - x - 1)}" height="17" rx="2" class="boxed"/>
-        <text x="${x + 5}" y="29.5" class="small leader">${escaped(label)}</text>${late}</g>`;
+      return `<g data-event="${number}" class="thing"><rect x="${x}" y="17" width="${Math.max(1, stop - x - 1)}" height="17" rx="2" class="${termTint(term)}"/>
+        <text x="${x + 5}" y="29.5" class="small">${escaped(label)}</text>${late}</g>`;
     });
     this.part(".scale").innerHTML = `<svg width="${this.picture.width}" height="40" aria-hidden="true">${drawn.join("")}${marks.join("")}</svg>`;
     this.slider.max = Math.ceil(this.clock.total);

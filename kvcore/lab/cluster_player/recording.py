@@ -12,7 +12,6 @@ replaces everything from those offsets on, because in-flight messages may have a
 """
 
 from collections import Counter
-from itertools import islice
 from typing import Any
 
 from msgspec import Struct
@@ -99,7 +98,7 @@ class Recording(Struct):
                 for group, servers in self.timers.items()
             },
             "texts": {
-                group: dict(islice(texts.items(), offset.texts.get(group, 0), None))
+                group: dict(sorted(texts.items() - offset.texts.get(group, {}).items()))
                 for group, texts in self.texts.items()
             },
         }
@@ -111,4 +110,4 @@ class RecordingOffset(Struct):
     event: int = 0
     beat: int = 0
     timers: dict[tuple[str, str], int] = {}
-    texts: dict[str, int] = {}
+    texts: dict[str, dict[str, str]] = {}  # already sent; a rejection changes an entry's text

@@ -48,6 +48,9 @@ class GroupContextFactory:
             record_event=ignore_event
             if self._tracer.is_quiet
             else partial(self._tracer.record, group=name),
+            record_detail=partial(self._tracer.record_detail, group=name)
+            if self._tracer.has_details
+            else ignore_event,
             awake=self._groups.awake,
             delays=self._routes.latency.delays,
         )

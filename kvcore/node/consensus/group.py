@@ -36,7 +36,7 @@ from kvcore.limits import Nanos
 from kvcore.node.config import RaftTimers
 from kvcore.node.consensus.log_store import FILE, MEMORY, StoredLog
 from kvcore.node.consensus.snapshot_transfer import Snapshots
-from kvcore.node.consensus.trace import EventRecorder, GroupTrace
+from kvcore.node.consensus.trace import EventRecorder, GroupTrace, ignore_event
 from kvcore.raft.codec import decode_message, encode_message
 from kvcore.raft.core import Raft
 from kvcore.raft.custom import CustomRaft, MakeConsensus
@@ -80,6 +80,7 @@ class GroupContext(FrozenStruct):
         record_event: Writes a trace event.
         awake: The IDs of groups with pending work. A group adds itself.
         consensus: A replacement for the built-in Raft implementation.
+        record_detail: Writes a trace detail; see `DetailedSink`.
     """
 
     records: Overlay
@@ -92,6 +93,7 @@ class GroupContext(FrozenStruct):
     awake: dict[int, None]
     consensus: MakeConsensus | None = None
     delays: Delays | None = None
+    record_detail: EventRecorder = ignore_event
 
 
 class StateMachine(Protocol[C, O_co]):
@@ -193,7 +195,8 @@ class Group(Generic[C, O]):
         self._installing: tuple[int, int] | None = None  # batch and index of a complete snapshot
         self._raft = _create_raft(state, context)
         self._snapshots = Snapshots(gid, context.records, context.clock)
-        self._trace = GroupTrace(context.record_event)
+        self.trace = GroupTrace(context.record_event, context.record_detail)
+        self.trace.record_reset("start", state.log, state.commit)
         self._drain_ready()
         while self._committed:
             self._apply_committed()
@@ -344,7 +347,7 @@ class Group(Generic[C, O]):
         """Process an idle heartbeat; return whether it was accepted and needs no further work."""
         is_accepted = self._raft.on_idle_heartbeat(leader, heartbeat, self._context.clock.now)
         if is_accepted:
-            self._trace.record_state(self._raft)
+            self.trace.record_state(self._raft)
         return is_accepted
 
     def on_heartbeat_ack(self, follower: str, term: int) -> None:
@@ -428,14 +431,14 @@ class Group(Generic[C, O]):
         while (ready := raft.ready()) is not None:
             self._process_ready(ready)
             self._finish_install()
-        self._trace.record_state(raft)
+        self.trace.record_state(raft)
         if raft.role is not Role.LEADER:
             self._pending_reads.clear()
             self._confirmed_reads.clear()  # the entries they wait for may never arrive
 
     def _process_ready(self, ready: Ready) -> None:
         """Process one Raft `Ready`: stage writes, send messages and queue committed entries."""
-        self._trace.record_ready(ready, self._raft)
+        self.trace.record_ready(ready, self._raft)
         if self._stage_writes(ready):
             self._ready_to_sync = ready.number
             now = self._context.clock.now
@@ -480,12 +483,15 @@ class Group(Generic[C, O]):
             index = entry.index
             assert index == self.applied + 1, "entries are applied in order, each once"
             self.applied = index
+            command = outcome = None
             if entry.kind is EntryKind.COMMAND:
                 command = self._commands.pop(index, None) or self.machine.decode(entry.data)
                 outcome = self.machine.apply(command, index)
                 (
                     self._outcomes if index > self._last_replayed_index else self._replayed_outcomes
                 ).append(outcome)
+            if self.trace.has_details:
+                self.trace.record_effect(entry, command, outcome)
         if self.applied != previous_applied:
             self.machine.save(self.applied)
         while self._confirmed_reads and self._confirmed_reads[0][0] <= self.applied:
@@ -526,6 +532,7 @@ class Group(Generic[C, O]):
             if outcome is not None:
                 self._outcomes.append(outcome)
             self._raft.on_snapshot_installed(index)
+            self.trace.record_reset("snapshot", self._raft.state.log, self._raft.commit)
 
 
 AnyGroup: TypeAlias = Group[Any, Any]

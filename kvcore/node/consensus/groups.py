@@ -225,6 +225,7 @@ class Groups(Mapping[str, AnyGroup]):
 
     def remove(self, replica: GroupOwner) -> None:
         """Unregister a replica's group and cancel its timers."""
+        replica.group.trace.record_removal()
         del self._by_gid[replica.group.gid]
         del self._by_name[replica.name]
         self._timers.set(replica, None)

@@ -3,24 +3,33 @@
 A replicated group records role changes, votes, appends, truncations, commits, applied entries and
 election deadlines. The events are derived from each `Ready` and from state changes, so the Raft
 rules contain no tracing code.
+
+The simulator also collects details (`DetailedSink`), so that the player has to infer nothing: each
+entry's text and effect, replaced logs, and the events of groups with a single voter.
 """
 
 from itertools import groupby
 from typing import Protocol
 
+from kvcore.jetstream.commands import Copy, Publish
+from kvcore.jetstream.stream.outcome import CommandRejected, Outcome
 from kvcore.limits import Nanos
+from kvcore.node.consensus.entry_text import describe_entry, describe_key, describe_value
 from kvcore.raft.core import Raft
+from kvcore.raft.entry import Entry
+from kvcore.raft.log import Log
 from kvcore.raft.state import Ready, Role
+from kvcore.trace import Field
 
 
 class EventRecorder(Protocol):
     """A callback that receives a trace event's kind and fields."""
 
-    def __call__(self, kind: str, /, **fields: str | int | bool) -> None:
+    def __call__(self, kind: str, /, **fields: Field) -> None:
         """Record or discard one trace event."""
 
 
-def ignore_event(_kind: str, /, **_fields: str | int | bool) -> None:
+def ignore_event(_kind: str, /, **_fields: Field) -> None:
     """Discard a trace event. Used when tracing is disabled."""
 
 
@@ -30,8 +39,10 @@ _MIN_TRACED_VOTERS = 2  # a single voter always leads, and commits whatever it w
 class GroupTrace:
     """Records changes in one group's Raft state as trace events."""
 
-    def __init__(self, record_event: EventRecorder) -> None:
-        self._record_event = record_event
+    def __init__(self, record_event: EventRecorder, record_detail: EventRecorder) -> None:
+        self._record_event = self._record_in_trace = record_event
+        self._record_detail = record_detail
+        self.has_details = record_detail is not ignore_event
         self._is_enabled = record_event is not ignore_event
         self._role: Role | None = None
         self._term = 0
@@ -39,9 +50,48 @@ class GroupTrace:
         self._commit = 0
         self._deadline: Nanos | None = None
 
+    def _select_recorder(self, raft: Raft) -> bool:
+        """Direct a single voter's events to the details; return whether events are recorded."""
+        is_replicated = len(raft.members.voters) >= _MIN_TRACED_VOTERS
+        if is_replicated and self._record_event is not self._record_in_trace:
+            self._role, self._commit = None, 0  # the trace has missed these
+        self._record_event = self._record_in_trace if is_replicated else self._record_detail
+        return self._record_event is not ignore_event
+
+    def record_reset(self, cause: str, log: Log, commit: int) -> None:
+        """Record that the whole log was replaced; `cause` is "start", "wipe" or "snapshot"."""
+        if self.has_details:
+            terms = " ".join(str(entry.term) for entry in log.entries)
+            self._record_detail("reset", cause=cause, first=log.first, terms=terms, commit=commit)
+
+    def record_removal(self) -> None:
+        """Record that this server no longer has a replica of the group."""
+        self._record_detail("removal")
+
+    def record_effect(self, entry: Entry, command: object, outcome: object) -> None:
+        """Record the messages that an applied entry stored and removed."""
+        fields: dict[str, Field] = {}
+        if isinstance(outcome, Outcome):
+            if outcome.removed:
+                fields["removed"] = " ".join(map(str, outcome.removed))
+            if outcome.stored and isinstance(command, Publish | Copy):
+                key, value = describe_key(outcome.subject), describe_value(command)
+                fields |= {"revision": outcome.stored, "key": key, "value": value}
+            elif isinstance(command, Publish) or isinstance(outcome.result, CommandRejected):
+                fields["rejected"] = True
+        self._record_detail("effect", index=entry.index, term=entry.term, **fields)
+
+    def _record_appends(self, entries: tuple[Entry, ...]) -> None:
+        for entry in entries if self.has_details else ():
+            text = describe_entry(entry)
+            self._record_detail("entry", index=entry.index, term=entry.term, text=text)
+        for term, run in groupby(entries, key=lambda entry: entry.term):
+            indices = [entry.index for entry in run]
+            self._record_event("append", first=indices[0], last=indices[-1], term=term)
+
     def record_ready(self, ready: Ready, raft: Raft) -> None:
         """Record the trace events of a `Ready` before it is processed."""
-        if not self._is_enabled or len(raft.members.voters) < _MIN_TRACED_VOTERS:
+        if not self._is_enabled or not self._select_recorder(raft):
             return
         record_event, term = self._record_event, raft.term
         self._record_role(raft)
@@ -53,9 +103,10 @@ class GroupTrace:
             record_event("truncate", **{"from": ready.truncate_from, "term": term})
             # A swapped-in rule can commit entries that are truncated later.
             self._commit = min(self._commit, ready.truncate_from - 1)
-        for entry_term, run in groupby(ready.entries, key=lambda entry: entry.term):
-            indices = [entry.index for entry in run]
-            record_event("append", first=indices[0], last=indices[-1], term=entry_term)
+        if ready.wipe:
+            self._commit = 0
+            self.record_reset("wipe", Log(), 0)
+        self._record_appends(ready.entries)
         if raft.commit > self._commit:
             self._commit = raft.commit
             record_event("commit", index=raft.commit)
@@ -82,7 +133,7 @@ class GroupTrace:
 
     def record_state(self, raft: Raft) -> None:
         """Record changes that produce no `Ready`: step-downs and election timer resets."""
-        if not self._is_enabled or len(raft.members.voters) < _MIN_TRACED_VOTERS:
+        if not self._is_enabled or not self._select_recorder(raft):
             return
         self._record_role(raft)
         deadline = raft.deadline()
