@@ -515,6 +515,7 @@ class _CallReader:
         self.clients: dict[str, str] = {}  # client names, by reply subject
         self._calls: dict[str, list[str]] = {}  # the numbers of a client's calls
         self._abandoned: set[int] = set()  # the numbers of pending calls that timed out
+        self._last_timeouts: dict[str, Nanos] = {}  # by client
         self._exchange_count = 0
         self._send_times: list[Nanos] = []  # when each call began
         self._delivery_count = 0
@@ -536,7 +537,7 @@ class _CallReader:
             timeout = traffic.find_timeout(exchange)
             if timeout is not None and number not in self._abandoned:
                 self._abandoned.add(number)
-                if timeout <= closed.get(exchange.client, timeout):
+                if str(number) in self._calls.get(exchange.client, ()):  # unless it has closed
                     events.append(self._on_timeout(number, exchange, timeout))
             if exchange.received is not None:
                 del self._pending[number]
@@ -547,11 +548,14 @@ class _CallReader:
         for name in [name for name in closed if name in self._calls]:
             calls = dict.fromkeys(self._calls.pop(name))
             change = {"clients": {name: None}, "operations": calls}
-            events.append(PlayerEvent(self._to_micros(closed[name]), "closed", change=change))
+            # A client that lost its connection closes only after its calls have timed out.
+            at = max(closed[name], self._last_timeouts.get(name, 0))
+            events.append(PlayerEvent(self._to_micros(at), "closed", change=change))
         # At equal times, a reply comes before the client's next request.
         return sorted(events, key=lambda event: (event.at, event.kind == "request"))
 
     def _on_timeout(self, number: int, exchange: Exchange, at: Nanos) -> PlayerEvent:
+        self._last_timeouts[exchange.client] = max(at, self._last_timeouts.get(exchange.client, 0))
         change = _build_call_patch(number, exchange, GAVE_UP)
         text = describe_timeout(exchange)
         return PlayerEvent(self._to_micros(at), "answered", text, change=change)
