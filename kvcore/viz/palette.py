@@ -27,13 +27,13 @@ class Token(FrozenStruct):
     sign: str
 
 
-_TERM_TINTS = (  # light and dark; consecutive terms differ in both hue and lightness
-    ("#D3D8DE", "#3F464E"),
-    ("#FBEBB0", "#594A12"),
+_TERM_TINTS = (  # light and dark; neighbors differ along the blue-yellow axis or in lightness
+    ("#E8EAED", "#30353B"),
     ("#B5D8F7", "#173A5C"),
-    ("#D2F0CD", "#24573A"),
+    ("#FBEBB0", "#594A12"),
     ("#DCC8F5", "#432E66"),
-    ("#FFDFCC", "#6B3B24"),
+    ("#D2F0CD", "#24573A"),
+    ("#F8C9B0", "#5E2C1C"),
 )
 
 TOKENS = (

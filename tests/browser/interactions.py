@@ -92,7 +92,9 @@ LESSONS = {
                 Click(("click to test",), "", "✓ PASS: clicked\n", _TESTED),
                 Click(("✓ PASS: clicked",), "", "✓ PASS: clicked, 2 times\n", _TESTED),
             ),
-            *_predictions("00", "leader", "jetstream", "crash"),
+            *_predictions("00", "leader"),
+            _STEPS,
+            *_predictions("00", "jetstream", "crash"),
             Controls(
                 Click(("server n1", "crash n1"), "crashed", "n1 is crashed\n"),
                 Click(("restart n1",), "leader", "n1 is up\n", hidden="crashed"),

@@ -80,12 +80,12 @@ class Picture {
     const names = this.clientNames();
     const places = {};
     const ringHeight = servers.length > 2 ? 140 : 0;
-    const middle = servers.length > 3 ? 165 : 145;
+    const middle = servers.length > 3 ? 176 : 145;
     this.sceneHeight = middle + ringHeight / 2 + 54;
     servers.forEach((name, index) => {
       const angle = ((index - 0.5) / servers.length) * 2 * Math.PI - Math.PI / 2; // two on top
       const [x, y] = servers.length === 1 ? [0, 0] : [Math.cos(angle), Math.sin(angle)];
-      places[name] = { x: width / 2 + x * Math.min(width * 0.36, 260), y: middle + y * (ringHeight / 2), r: 27 };
+      places[name] = { x: width / 2 + x * Math.min(width * 0.39, 280), y: middle + y * (ringHeight / 2), r: 27 };
     });
     names.forEach((name, index) => {
       places[name] = { x: ((index + 0.5) / names.length) * width, y: 12, r: 24, isClient: true };
@@ -182,12 +182,14 @@ class Picture {
     const votes = Object.keys(replica.votes ?? {}).length;
     const count = this.replicasCount();
     const counted = role === "candidate" && votes ? `, ${votes} of ${count} votes` : "";
+    const isOnTop = this.playback.recording.servers.length > 3 && y < this.sceneHeight / 2;
+    const labelY = isOnTop ? y - r - 11 : y + r + 20; // clear of the links
     const term = replica.term ? `term ${replica.term}` : "";
     return `<g ${this.buttonAttributes(`server ${name}`, this.describeServer(name, machine, replica))}>
       <circle cx="${x}" cy="${y}" r="${r}" class="node ${color}-edge ${isUp ? "" : "dashed"} ${role === "leader" ? "leads" : ""}"/>
       <text x="${x}" y="${y + (term ? -2 : 5)}" text-anchor="middle" class="big ${isUp ? "" : "struck"}">${escaped(name)}</text>
       <text x="${x}" y="${y + 12}" text-anchor="middle" class="small">${term}</text>
-      <text x="${x}" y="${y + r + 20}" text-anchor="middle" class="bold halo ${color}">${SIGNS[role] ?? ""} ${role}${replaced}${counted}</text></g>`;
+      <text x="${x}" y="${labelY}" text-anchor="middle" class="bold halo ${color}">${SIGNS[role] ?? ""} ${role}${replaced}${counted}</text></g>`;
   }
 
   describeServer(name, machine, replica) {
