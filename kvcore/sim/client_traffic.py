@@ -97,7 +97,8 @@ class ClientTraffic:
         self, client: ClientEnd, is_request: bool, sent: Nanos, arrived: Nanos | None, data: bytes
     ) -> None:
         """Store a chunk of client traffic for later parsing."""
-        if data[:2] not in _CONTROL_PREFIXES:
+        # After a reconnect, messages can follow a control line in the same chunk.
+        if data[:2] not in _CONTROL_PREFIXES or b"MSG " in data or b"PUB " in data:
             truncated = data[: limits.CLIENT_CHUNK_BYTES]
             self._unparsed.append((client, is_request, sent, arrived, truncated))
 

@@ -126,7 +126,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     assert "put returns revision 1" in lab.text()
 
     crashed = page.locator('.kv-player [data-key="server n1"]:has-text("crashed")')
-    page.locator('.kv-player [data-key="server n1"]').first.click()
+    page.locator('.kv-player [data-key="server n1"]').last.click()
     page.get_by_role("button", name="crash n1").click()
     crashed.first.wait_for()
 
