@@ -48,7 +48,11 @@ def main(target: str) -> None:
             chromium.close()
     size = frames[0].width, max(frame.height for frame in frames)
     # A shared palette without dithering lets unchanged pixels compress away.
-    palette = frames[0].quantize(200)
+    samples = frames[::10]  # later terms add colors
+    sheet = Image.new("RGB", (size[0], size[1] * len(samples)))
+    for number, sample in enumerate(samples):
+        sheet.paste(sample, (0, number * size[1]))
+    palette = sheet.quantize(200)
     cropped = (frame.crop((0, 0, *size)) for frame in frames)
     first, *rest = (frame.quantize(palette=palette, dither=Image.Dither.NONE) for frame in cropped)
     durations = [FRAME_MS] * len(rest) + [3000]

@@ -100,3 +100,9 @@ def test_player_matches_every_step(name):
 @pytest.mark.parametrize("name", SETTINGS)
 def test_player_matches_every_step_of_more_runs(name, seed):
     check_run(name, seed)
+
+
+@pytest.mark.slow
+def test_player_follows_snapshot_installation():
+    run = check_run("3-new-disk", seed=1)
+    assert any(e.kind == "InstallSnapshot" and e.group == GROUP for e in run.recording.events)
