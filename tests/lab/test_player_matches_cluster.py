@@ -4,6 +4,7 @@ from collections import deque
 
 import pytest
 
+from kvcore import limits
 from kvcore.lab.cluster_player.state import apply
 from kvcore.sim.nemesis import OPERATIONAL_FAULTS
 from tests.support.observed_run import GROUP, label_write, observe_run
@@ -103,6 +104,7 @@ def test_player_matches_every_step_of_more_runs(name, seed):
 
 
 @pytest.mark.slow
-def test_player_follows_snapshot_installation():
-    run = check_run("3-new-disk", seed=1)
+def test_player_follows_snapshot_installation(monkeypatch):
+    monkeypatch.setattr(limits, "LOG_KEPT_COUNT", 2)
+    run = check_run("3-new-disk", seed=3)
     assert any(e.kind == "InstallSnapshot" and e.group == GROUP for e in run.recording.events)
