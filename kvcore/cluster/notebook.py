@@ -36,6 +36,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextlib import ExitStack
 from typing import Any
 
 from nats.errors import Error as NatsError
@@ -45,6 +46,7 @@ from kvcore.sim import runner
 from kvcore.sim.coroutine_stack import is_library_file, strip_library_frames
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.simulation import Simulation
+from kvcore.sim.user_clocks import patch_user_clocks
 
 _SLEEP_WARNING = (
     "time.sleep blocks this notebook in real time and does not advance the simulated clock. "
@@ -65,6 +67,7 @@ class Shell(ClusterScope):
         self._original: Callable[..., Coroutine[Any, Any, bool]]
         self._kernel_loop: asyncio.AbstractEventLoop | None = None
         self._reasons: list[BaseException] = []  # why the running statement was cancelled
+        self._patches = ExitStack()  # open for the life of the kernel
         self._sleep = time.sleep
         self._warned = False
 
@@ -79,6 +82,7 @@ class Shell(ClusterScope):
         ipython.run_code = self._run_code
         ipython.input_transformers_post.append(self._skip_unsupported)
         ipython.set_custom_exc((asyncio.CancelledError, NatsError), self._show_reason)
+        self._patches.enter_context(patch_user_clocks([ipython.user_ns]))
         StoppedCells(ipython)
 
     def enter(self, cluster: Simulation | RealServers) -> None:

@@ -39,6 +39,7 @@ from kvcore.lab.traceback_text import find_source_files
 from kvcore.sim.cpu_time import Moment, limited_by_caller
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runner import prevent_collection
+from kvcore.sim.user_clocks import patch_user_clocks
 from kvcore.structs import FrozenStruct
 
 CALL_SECONDS = 3.0
@@ -232,9 +233,10 @@ def run(
         _TimeLimiter(find_source_files(learner), timeout_factor, outer),
         len(_progress_callbacks),
     )
+    namespaces = [function.__globals__ for function in traceback_text.find_functions(learner)]
     _limiters.append(limiter)
     try:
-        with limited_by_caller():
+        with limited_by_caller(), patch_user_clocks(namespaces):
             result = _run_limited(body, learner, limiter)
         if limiter.kind == "busy" and outer is not None:
             outer.kind, outer.progress = "busy", limiter.progress

@@ -32,16 +32,21 @@ FrameLocation = tuple[FrameType, int]  # a frame and its line number
 
 def find_source_files(learner: object) -> Files:
     """Return the files (or notebook cells) that define the learner's functions."""
+    return {function.__code__.co_filename: None for function in find_functions(learner)}
+
+
+def find_functions(learner: object) -> list[FunctionType]:
+    """Return the functions in an answer, which may be a class, a wrapper or a collection."""
     if isinstance(learner, FunctionType):
-        return {learner.__code__.co_filename: None}
+        return [learner]
     if isinstance(learner, tuple | list):
-        return {name: None for item in learner for name in find_source_files(item)}
+        return [function for item in learner for function in find_functions(item)]
     if isinstance(learner, dict):
-        return find_source_files(list(learner.values()))
+        return find_functions(list(learner.values()))
     if isinstance(learner, type):
-        return find_source_files(list(vars(learner).values()))
+        return find_functions(list(vars(learner).values()))
     inner = getattr(learner, "__wrapped__", None) or getattr(learner, "func", None)
-    return find_source_files(inner) if inner is not None else {}
+    return find_functions(inner) if inner is not None else []
 
 
 def extract_from_error(error: BaseException, files: Files) -> list[FrameLocation]:

@@ -56,7 +56,7 @@ class VirtualLoop(asyncio.base_events.BaseEventLoop):
     def __init__(self, seed: int | str = 0) -> None:
         super().__init__()
         self.elapsed: Nanos = 0
-        self.clock_reads = 0  # how often nats-py has read its clock
+        self.clock_reads = 0  # calls of `read_clock`
         self.client_rng = Random(f"{seed}/client")  # nats-py's random numbers
         self.network = Network(self, f"{seed}/network")
         self.stall_cpu_ns: float = limits.STALL_CPU_NS
@@ -99,6 +99,15 @@ class VirtualLoop(asyncio.base_events.BaseEventLoop):
     def time(self) -> float:
         """Return the virtual seconds since the loop was created."""
         return self.elapsed / limits.SECOND_NS
+
+    def read_clock(self) -> Nanos:
+        """Return the time for a client's monotonic clock, which gains one nanosecond per call.
+
+        Code that retries until its deadline has passed, such as nats-py's `fetch`, would loop
+        forever on a frozen clock.
+        """
+        self.clock_reads += 1
+        return self.elapsed + self.clock_reads
 
     def at(self, when: Nanos, callback: Callable[[], object]) -> asyncio.TimerHandle:
         """Schedule a callback at a virtual timestamp, or immediately if that is in the past."""
@@ -331,6 +340,12 @@ class VirtualLoop(asyncio.base_events.BaseEventLoop):
         except Exception as error:  # noqa: BLE001 - the future passes it to the caller
             future.set_exception(error)
         return future
+
+
+def get_virtual_loop() -> VirtualLoop | None:
+    """Return the virtual loop that is running on this thread, if any."""
+    loop = asyncio._get_running_loop()  # noqa: SLF001 - None outside a loop, without an exception
+    return loop if isinstance(loop, VirtualLoop) else None
 
 
 class _VirtualSelector:

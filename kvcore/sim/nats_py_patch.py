@@ -9,7 +9,6 @@ reconnect would wait on a clock that the simulation does not advance.
 scans the installed nats-py for uses that are in neither. `nats.micro` (services) is not patched.
 """
 
-import asyncio
 import datetime as dt
 import importlib
 import random
@@ -19,12 +18,7 @@ from collections.abc import MutableSequence
 from typing import Any
 
 from kvcore import limits
-from kvcore.sim.loop import VirtualLoop
-
-
-def _get_virtual_loop() -> VirtualLoop | None:
-    loop = asyncio._get_running_loop()  # noqa: SLF001 - None outside a loop, without an exception
-    return loop if isinstance(loop, VirtualLoop) else None
+from kvcore.sim.loop import get_virtual_loop
 
 
 class _Time:
@@ -34,19 +28,11 @@ class _Time:
         return getattr(time, name)
 
     def monotonic(self) -> float:
-        """Return virtual seconds, advancing by one nanosecond per call.
-
-        nats-py's `fetch` retries until its deadline has passed, so it would loop forever on a
-        frozen clock.
-        """
-        loop = _get_virtual_loop()
-        if loop is None:
-            return time.monotonic()
-        loop.clock_reads += 1
-        return (loop.elapsed + loop.clock_reads) / limits.SECOND_NS
+        loop = get_virtual_loop()
+        return time.monotonic() if loop is None else loop.read_clock() / limits.SECOND_NS
 
     def time(self) -> float:
-        loop = _get_virtual_loop()
+        loop = get_virtual_loop()
         return time.time() if loop is None else loop.now / limits.SECOND_NS
 
 
@@ -55,7 +41,7 @@ class _Datetime(dt.datetime):
 
     @classmethod
     def now(cls, tz: dt.tzinfo | None = None) -> Any:
-        loop = _get_virtual_loop()
+        loop = get_virtual_loop()
         if loop is None:
             return dt.datetime.now(tz)
         return dt.datetime.fromtimestamp(loop.now // 1000 / 1_000_000, tz)
@@ -71,12 +57,12 @@ class _DatetimeModule:
 
 
 def _shuffle(items: MutableSequence[Any]) -> None:
-    loop = _get_virtual_loop()
+    loop = get_virtual_loop()
     (random.shuffle if loop is None else loop.client_rng.shuffle)(items)
 
 
 def _token_bytes(count: int) -> bytes:
-    loop = _get_virtual_loop()
+    loop = get_virtual_loop()
     return secrets.token_bytes(count) if loop is None else loop.client_rng.randbytes(count)
 
 
@@ -85,7 +71,7 @@ def _token_hex(count: int) -> str:
 
 
 def _randbelow(bound: int) -> int:
-    loop = _get_virtual_loop()
+    loop = get_virtual_loop()
     return secrets.randbelow(bound) if loop is None else loop.client_rng.randrange(bound)
 
 

@@ -12,6 +12,7 @@ pytestmark = pytest.mark.slow
 
 SETUP = """
 import asyncio
+from time import monotonic as imported_first
 from kvcore.lab import Cluster
 from kvcore.cluster.notebook import SHELL
 """
@@ -53,6 +54,12 @@ def test_creates_and_uses_cluster_in_one_cell(kernel):
 def test_task_from_synchronous_cell_runs_in_simulation(simulation):
     simulation.run("task = asyncio.create_task(kv.put('key', b'value'))")
     assert simulation.run("await task").result == "1"
+
+
+@pytest.mark.parametrize("clock", ["time.perf_counter", "imported_first"])
+def test_clocks_follow_virtual_time_across_cells(simulation, clock):
+    simulation.run(f"import time\nstart = {clock}()")
+    assert simulation.run(f"await asyncio.sleep(90)\nround({clock}() - start)").result == "90"
 
 
 def test_a_captured_cell_may_await(simulation):

@@ -1,0 +1,78 @@
+"""Make `time.monotonic`, `time.perf_counter` and their `_ns` forms follow virtual time.
+
+A call reads virtual time only if user code makes it while a virtual loop runs on its thread.
+Libraries, other threads and kvcore's own time limits keep the real clock. `time.time` and
+`time.process_time` are unchanged.
+"""
+
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import cache, update_wrapper
+from types import BuiltinFunctionType, ModuleType
+from typing import Any
+
+from kvcore.limits import SECOND_NS
+from kvcore.sim.coroutine_stack import is_library_file
+from kvcore.sim.loop import get_virtual_loop
+
+# Packages can live outside this environment, and timeit reads the clock from generated code.
+_REAL_TIME_MARKERS = ("site-packages", "dist-packages", "<timeit-src>", "<magic-timeit>")
+
+
+@cache
+def _is_user_file(filename: str) -> bool:
+    return not (is_library_file(filename) or any(part in filename for part in _REAL_TIME_MARKERS))
+
+
+class _UserClock:
+    """A clock function. Like the built-in, it does not become a method when a class stores it."""
+
+    def __init__(self, real: Callable[[], float]) -> None:
+        update_wrapper(self, real)
+        self._real = real
+        self._returns_ns = real.__name__.endswith("_ns")
+
+    def __call__(self) -> float:
+        loop = get_virtual_loop()
+        if loop is None or not _is_user_file(sys._getframe(1).f_code.co_filename):  # noqa: SLF001
+            return self._real()
+        return loop.read_clock() if self._returns_ns else loop.read_clock() / SECOND_NS
+
+
+_REPLACEMENTS: dict[object, _UserClock] = {
+    real: _UserClock(real)
+    for real in (time.monotonic, time.monotonic_ns, time.perf_counter, time.perf_counter_ns)
+}
+
+
+@contextmanager
+def patch_user_clocks(namespaces: Iterable[dict[str, Any]] = ()) -> Iterator[None]:
+    """Replace the clocks in `time`, and in user modules that have already imported them by name.
+
+    Args:
+        namespaces: The globals of user code that is not in `sys.modules`.
+    """
+    originals = [
+        (namespace, name, value)
+        for namespace in (vars(time), *_find_user_namespaces(), *namespaces)
+        for name, value in list(namespace.items())
+        if type(value) is BuiltinFunctionType and value in _REPLACEMENTS
+    ]
+    try:
+        for namespace, name, real in originals:
+            namespace[name] = _REPLACEMENTS[real]
+        yield
+    finally:
+        for namespace, name, real in originals:
+            if namespace.get(name) is _REPLACEMENTS[real]:
+                namespace[name] = real
+
+
+def _find_user_namespaces() -> Iterator[dict[str, Any]]:
+    for module in list(sys.modules.values()):
+        # Reading an attribute of a subclass can trigger a lazy import.
+        namespace = vars(module) if type(module) is ModuleType else {}
+        if (file := namespace.get("__file__")) and _is_user_file(file):
+            yield namespace
