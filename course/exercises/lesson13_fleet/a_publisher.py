@@ -7,6 +7,7 @@ lost acks. After each call, it compares the return value with the bucket's conte
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -32,6 +33,8 @@ from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
 from kvcore.structs import FrozenStruct
+from kvcore.viz.figure import Picture
+from kvcore.viz.logstrip import StripEntry, log_strip
 
 CALL_SECONDS = 20.0
 TIMEOUT_SECONDS = 0.5
@@ -169,6 +172,7 @@ async def _check_seed(cluster: BaseCluster, publish: Any, seed: int) -> Verdict 
                 type(call.error).__name__ if call.error else f"returned {short_repr(call.returned)}"
             )
             stored = ", ".join(map(str, call.stored_revisions))
+            entries = [entry for key in call.keys for entry in await entries_of(rival, key)]
             return not_yet(
                 f"{case.description}: {outcome}; {f'stored at {stored}' if stored else 'not stored'}",
                 "ValueError, and nothing stored" if find_problems(release) else REQUIRED,
@@ -176,8 +180,9 @@ async def _check_seed(cluster: BaseCluster, publish: Any, seed: int) -> Verdict 
                 hint=hint,
                 trace=[
                     f"{case.description}; the bucket after publish:",
-                    *await _format_bucket(rival),
+                    *map(_format_entry, entries),
                 ],
+                diagram=partial(_draw_call, call, entries),
             )
     return None
 
@@ -242,12 +247,19 @@ def _diagnose(call: PublishResult, *, is_late: bool) -> str:
     )
 
 
-async def _format_bucket(kv: KeyValue) -> list[str]:
-    return [
-        f"  {entry.revision:>3}  {key} = {(entry.value or b'').decode()}"
-        for key in await keys_of(kv)
-        for entry in await entries_of(kv, key)
+def _format_entry(entry: KeyValue.Entry) -> str:
+    return f"  {entry.revision:>3}  {entry.key} = {(entry.value or b'').decode()}"
+
+
+def _draw_call(call: PublishResult, entries: list[KeyValue.Entry]) -> Picture:
+    """Draw the bucket from the expected revision onward, and mark the learner's release."""
+    labels = {call.expected_revision: "old"} | dict.fromkeys(call.stored_revisions, "yours")
+    boxes = [
+        StripEntry(entry.revision, entry.key, labels.get(entry.revision, "other"))
+        for entry in entries
+        if entry.revision and entry.revision >= call.expected_revision
     ]
+    return log_strip(boxes, title=f"after publish(kv, release, {call.expected_revision})")
 
 
 # Solutions, which `reveal` prints.

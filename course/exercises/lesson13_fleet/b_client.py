@@ -8,6 +8,8 @@ import asyncio
 import json
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
+from itertools import pairwise
 from typing import Any
 
 from nats.errors import Error
@@ -16,6 +18,7 @@ from course.exercises.lesson13_fleet.fleet import (
     BUCKET,
     BUILT_IN,
     KEY,
+    TICK_SECONDS,
     V1,
     V2,
     Fleet,
@@ -29,6 +32,8 @@ from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import in_simulation
+from kvcore.viz.figure import Picture
+from kvcore.viz.fleetview import fleet_view
 
 UPDATE_SECONDS = 3.0  # time allowed to receive or confirm a release
 PARTITION_SECONDS = 8.0
@@ -47,9 +52,27 @@ class ClientScenario:
         self.fleet, self.service = fleet, Service(fleet, NAME)
         self.expected: Release = BUILT_IN
         self.steps: list[str] = []
+        self.step_starts: dict[str, float] = {}
+
+    async def run_for(self, seconds: float) -> None:
+        """Let time pass while the service polls its client."""
+        for _ in range(round(seconds / TICK_SECONDS)):
+            self.service.tick(self.fleet.clock())
+            await asyncio.sleep(TICK_SECONDS)
+
+    def draw(self, until: float) -> Picture:
+        """Draw the service's version above one bar per step."""
+        spans = pairwise([*self.step_starts.values(), until])
+        return fleet_view(
+            {NAME: self.service.runs},
+            until=until,
+            title="a service with your client",
+            faults=dict(zip(self.step_starts, spans, strict=True)),
+        )
 
     def step(self, text: str) -> None:
         """Record the start of a step in the trace."""
+        self.step_starts[text] = self.fleet.clock()
         self.steps.append(f"{self.fleet.clock():6.1f} s  {text}")
 
     async def publish(self, release: Release) -> None:
@@ -68,11 +91,12 @@ class ClientScenario:
             raise ClientCheckError(
                 "follow_exits", f"follow {outcome}", "it runs as long as the service"
             )
+        self.service.tick(self.fleet.clock())
         actual = self.service.client.get()
-        self.steps.append(f"{self.fleet.clock():6.1f} s    get() returns {short_repr(actual, 90)}")
+        self.steps.append(f"{self.fleet.clock():6.1f} s    get() returns {_format_release(actual)}")
         if actual != self.expected:
             raise ClientCheckError(
-                hint, f"get() returned {short_repr(actual)}", short_repr(self.expected)
+                hint, f"get() returned {_format_release(actual)}", _format_release(self.expected)
             )
 
     def expect_age(self, hint: str, minimum: float, maximum: float) -> None:
@@ -85,44 +109,57 @@ class ClientScenario:
             )
 
 
+def _format_release(release: Any) -> str:
+    if release == BUILT_IN:
+        return "BUILT_IN"
+    if problems := find_problems(release):
+        return (
+            f"an invalid release ({problems[0]})"
+            if isinstance(release, dict)
+            else short_repr(release)
+        )
+    trial = f" and v{release['next']['version']} for {release['share']}%" if release["next"] else ""
+    return f"the release by {release['by']} with stable v{release['stable']['version']}{trial}"
+
+
 async def _start_during_outage(scenario: ClientScenario) -> None:
     for server in scenario.fleet.cluster.servers:
         await scenario.fleet.cluster.crash(server.name)
     scenario.step("no server is up; the service starts for the first time")
     scenario.service.start()
     scenario.expect_release("no_built_in_default")
-    await asyncio.sleep(2)
+    await scenario.run_for(2)
     scenario.expect_release("no_built_in_default")
     scenario.step("the servers start")
     for server in scenario.fleet.cluster.servers:
         await scenario.fleet.cluster.restart(server.name)
     scenario.expected = make_release(V1, by="bootstrap")
-    await asyncio.sleep(2 * UPDATE_SECONDS)
+    await scenario.run_for(2 * UPDATE_SECONDS)
     scenario.expect_release("misses_release")
 
 
 async def _publish_releases(scenario: ClientScenario) -> None:
     scenario.step("a new release")
     await scenario.publish(make_release(V1, V2, 100, by="ann"))
-    await asyncio.sleep(UPDATE_SECONDS)
+    await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
     for value in INVALID_VALUES:
         scenario.step(f"an operator puts {short_repr(value)}")
         await scenario.fleet.kv.put(KEY, value)
-        await asyncio.sleep(UPDATE_SECONDS)
+        await scenario.run_for(UPDATE_SECONDS)
         scenario.expect_release("accepts_invalid_release")
     scenario.step("a valid release, then no changes for 8 s")
     await scenario.publish(make_release(V2, by="ann"))
-    await asyncio.sleep(UPDATE_SECONDS)
+    await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
-    await asyncio.sleep(PARTITION_SECONDS)
+    await scenario.run_for(PARTITION_SECONDS)
     scenario.expect_age("age_since_last_change", 0, UPDATE_SECONDS)
 
 
 async def _partition_zone(scenario: ClientScenario) -> None:
     scenario.step("zone c and its server are partitioned for 8 s")
     await scenario.fleet.partition_zone(NAME[0])
-    await asyncio.sleep(PARTITION_SECONDS)
+    await scenario.run_for(PARTITION_SECONDS)
     scenario.expect_release("no_built_in_default")
     scenario.expect_age(
         "age_reset_without_reply", PARTITION_SECONDS - 0.5, PARTITION_SECONDS + UPDATE_SECONDS
@@ -135,7 +172,7 @@ async def _partition_zone(scenario: ClientScenario) -> None:
     )
     scenario.step("the partition heals")
     await scenario.fleet.heal()
-    await asyncio.sleep(2 * UPDATE_SECONDS)
+    await scenario.run_for(2 * UPDATE_SECONDS)
     scenario.expect_release("misses_release")
     scenario.expect_age("age_since_last_change", 0, UPDATE_SECONDS)
 
@@ -158,15 +195,15 @@ async def _serve_stale_reads(scenario: ClientScenario) -> None:
     await fleet.cluster.partition(["n3"])
     scenario.service.next_bucket = current_kv
     await scenario.service.restart()
-    await asyncio.sleep(UPDATE_SECONDS)
+    await scenario.run_for(UPDATE_SECONDS)
     await scenario.publish(make_release(V1, by="bo"))
-    await asyncio.sleep(UPDATE_SECONDS)
+    await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
     scenario.step("it restarts again, and reaches n3, which has an older release")
     scenario.service.next_bucket = stale_kv
     await scenario.service.restart()
     scenario.expect_release("release_not_persisted")
-    await asyncio.sleep(UPDATE_SECONDS)
+    await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("applies_stale_release")
     scenario.expect_age("age_reset_by_stale_reply", UPDATE_SECONDS - 0.5, 3 * UPDATE_SECONDS)
 
@@ -216,9 +253,14 @@ async def _check_seed(cluster: BaseCluster, learner: Any, seed: int) -> Verdict 
             await phase(scenario)
     except ClientCheckError as wrong:
         hint, observed, required = wrong.args
-        last_step = next(line[10:] for line in reversed(scenario.steps) if line[10] != " ")
+        last_step = next(reversed(scenario.step_starts))
         return not_yet(
-            f"{last_step}: {observed}", required, seed=seed, hint=hint, trace=scenario.steps
+            f"{last_step}: {observed}",
+            required,
+            seed=seed,
+            hint=hint,
+            trace=scenario.steps,
+            diagram=partial(scenario.draw, fleet.clock() + 1),
         )
     finally:
         await scenario.service.stop()

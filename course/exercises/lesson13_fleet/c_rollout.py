@@ -129,9 +129,10 @@ async def _check_seed(
     ]
     if scenario.silent:
         await asyncio.sleep(2)
-        await fleet.partition_zone("c")
-        await asyncio.sleep(SILENT_SECONDS)
-        await fleet.heal()
+        with fleet.fault("zone c is partitioned"):
+            await fleet.partition_zone("c")
+            await asyncio.sleep(SILENT_SECONDS)
+            await fleet.heal()
     if scenario.rival:
         await _publish_by_hand(fleet, running[0])
     results = await asyncio.gather(*running)
@@ -159,6 +160,7 @@ async def _check_seed(
         seed=seed,
         hint=hint,
         trace=[f"{scenario.description}. {outcomes}", *await fleet.format_timeline()],
+        diagram=await fleet.prepare_picture(scenario.description),
     )
 
 
@@ -343,6 +345,15 @@ async def rollout_ignores_silent_services(*args):
     async def is_healthy(health, version, names):
         reachable = [name for name in names if name in health()]
         return await _wait_until_healthy(health, version, reachable)
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="treats_silence_as_healthy")
+async def rollout_looks_once_for_failures(*args):
+    async def is_healthy(health, version, names):
+        await asyncio.sleep(4)
+        return all(state != "unhealthy" for _, state in health().values())
 
     return await _run_stages(*args, is_healthy=is_healthy)
 

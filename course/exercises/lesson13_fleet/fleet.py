@@ -18,6 +18,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime
+from functools import partial
 from typing import Any, TypeAlias, cast
 from weakref import WeakKeyDictionary
 
@@ -296,13 +297,19 @@ class Fleet:
 
     async def picture(self, title: str, *, since: float = START_SECONDS) -> Picture:
         """Draw each service's version and health from `since` seconds onward."""
+        return (await self.prepare_picture(title, since=since))()
+
+    async def prepare_picture(
+        self, title: str, *, since: float = START_SECONDS
+    ) -> Callable[[], Picture]:
+        """Capture the data for `picture`, and return a function that draws it later."""
         runs = begin_at({name: service.runs for name, service in self.services.items()}, since)
         events = {at - since: text for at, text in await self.list_releases() if at >= since}
         faults = {
             description: (a - since, b - since) for description, (a, b) in self.faults.items()
         }
         until = self.clock() - since
-        return fleet_view(runs, until=until, title=title, events=events, faults=faults)
+        return partial(fleet_view, runs, until=until, title=title, events=events, faults=faults)
 
     def list_changes(self) -> list[dict[str, float | str]]:
         """Return one record per change of a service's version or state.

@@ -3,11 +3,14 @@
 Ann rolls out a good configuration. Bo's is good, fails everywhere, or fails in one zone. At times
 chosen by the seed, the leader crashes, a zone is partitioned, one service's messages are delayed,
 and one restarts. Ann's first ack is lost. Operators retry after "busy" or an error.
+
+Every fourth day, Bo starts after these faults, and the zone in which his configuration fails is
+partitioned for longer than a stage may take.
 """
 
 import asyncio
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any
 
@@ -22,6 +25,7 @@ from course.exercises.lesson13_fleet.fleet import (
     HUGE,
     KEY,
     LARGE,
+    TICK_SECONDS,
     V2,
     V5,
     Config,
@@ -37,6 +41,9 @@ from kvcore.viz.fleetview import at_most
 
 FAULTS_SECONDS = 10.0  # all faults begin within this time
 PARTITION_SECONDS = 3.0
+LONG_PARTITION_SECONDS = 16.0
+# Bo's configuration, and whether zone c is partitioned during his rollout. The seed selects one.
+DAYS = ((LARGE, True), (HUGE, False), (LARGE, False), (V5, False))
 ROLLOUT_SECONDS = 90.0
 MAX_ATTEMPTS = 12
 SETTLE_SECONDS = 4.0
@@ -52,7 +59,7 @@ class GameDayResult(FrozenStruct):
     seed: int
     problem: tuple[str, str, str] | None
     trace: tuple[str, ...]
-    picture: Picture
+    draw: Callable[[], Picture]
     changes: tuple[dict[str, float | str], ...]  # see Fleet.list_changes
 
 
@@ -68,18 +75,22 @@ async def _simulate_day(
     rng = Random(seed)
     fleet = await Fleet.open(cluster, components["client"])
     faults = asyncio.ensure_future(_inject_faults(fleet, rng))
-    config = (V5, HUGE, LARGE)[seed % 3]
-    plans = ("ann", 1.0, V2), ("bo", rng.uniform(1, 8), config)
-    results = await asyncio.gather(*(_run_operator(fleet, components, *plan) for plan in plans))
+    config, is_silent = DAYS[seed % len(DAYS)]
+    ann, bo = await asyncio.gather(
+        _run_operator(fleet, components, "ann", 1.0, V2),
+        _run_with_silent_zone(fleet, components, config, faults)
+        if is_silent
+        else _run_operator(fleet, components, "bo", rng.uniform(1, 8), config),
+    )
     await faults
     await asyncio.sleep(SETTLE_SECONDS)
     log = [json.loads(entry.value or b"null") for entry in await entries_of(fleet.kv, KEY)]
-    summary = ", ".join(f"{by} {result}" for (by, _, _), result in zip(plans, results, strict=True))
+    summary = f"ann {ann}, bo {bo}"
     problem = _find_violation(fleet, config, log)
-    picture = await fleet.picture(f"Game day {seed}: {summary}")
+    draw = await fleet.prepare_picture(f"Game day {seed}: {summary}")
     trace = (summary, *await fleet.format_timeline())
     await fleet.close()
-    return GameDayResult(seed, problem, trace, picture, tuple(fleet.list_changes()))
+    return GameDayResult(seed, problem, trace, draw, tuple(fleet.list_changes()))
 
 
 async def _run_operator(
@@ -101,6 +112,21 @@ async def _run_operator(
         await asyncio.sleep(2)
     ack_fault.cancel()
     return str(result)
+
+
+async def _run_with_silent_zone(
+    fleet: Fleet, components: Mapping[str, Any], config: Config, faults: asyncio.Future[None]
+) -> str:
+    """Run Bo's rollout after `faults`, and partition zone c once the canary has received it."""
+    await faults
+    rollout = asyncio.ensure_future(_run_operator(fleet, components, "bo", 0, config))
+    while not rollout.done() and fleet.services["a1"].version != str(config["version"]):
+        await asyncio.wait([rollout], timeout=TICK_SECONDS)
+    with fleet.fault("zone c is partitioned during bo's rollout"):
+        await fleet.partition_zone("c")
+        await asyncio.wait([rollout], timeout=LONG_PARTITION_SECONDS)
+        await fleet.heal()
+    return await rollout
 
 
 async def _lose_an_ack(fleet: Fleet, kv: KeyValue) -> None:

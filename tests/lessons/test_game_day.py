@@ -1,0 +1,55 @@
+"""The capstone is at least as strict as the exercises for its components."""
+
+import asyncio
+import time
+from functools import cache
+
+import pytest
+
+from course.exercises.lesson13_fleet import c_rollout, d_game_day
+from course.exercises.lesson13_fleet.d_game_day import COMPONENT_EXERCISES, components_with_watch
+from course.exercises.lesson13_fleet.game_day import run_game_day
+from kvcore.lab.answers import wrong_answers
+from kvcore.lab.exercise import grade
+from tests.support.grading import TIMEOUT_FACTOR
+
+SILENT_ZONE_SEED = 4
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("component", "exercise_id"), COMPONENT_EXERCISES.items())
+def test_rejects_every_wrong_component_even_if_the_days_pass(component, exercise_id, monkeypatch):
+    passing_day = run_game_day(components_with_watch, 1)
+    monkeypatch.setattr(d_game_day, "run_game_day", lambda *_: passing_day)
+    monkeypatch.setattr(d_game_day, "grade", cache(grade))  # two components never change
+    for answer in wrong_answers(exercise_id):
+        (wrong,) = answer.parts.values()
+        components = components_with_watch | {component: wrong}
+        result = grade("13d", (components,), timeout_factor=TIMEOUT_FACTOR)
+        assert result.hint_id == "13d.component_fails", answer.approach
+        assert result.verdict.score == (2, 7)
+        assert result.verdict.diagram() != passing_day.draw()
+
+
+@pytest.mark.slow
+def test_long_partition_exposes_a_rollout_that_trusts_silence():
+    components = components_with_watch | {"rollout": c_rollout.rollout_looks_once_for_failures}
+    result = grade("13d", (components,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)
+    assert result.hint_id == "13d.spreads_bad_release"
+    assert result.verdict.score == (2, 4)
+    assert "unhealthy 6" in result.verdict.diagram().alt
+
+
+def test_rollout_may_use_a_monotonic_deadline():
+    async def is_healthy(health, version, names):
+        deadline = time.monotonic() + 10
+        while time.monotonic() < deadline:
+            if all(health().get(name) == (version, "healthy") for name in names):
+                return True
+            await asyncio.sleep(0.25)
+        return False
+
+    async def rollout(*args):
+        return await c_rollout._run_stages(*args, is_healthy=is_healthy)
+
+    assert grade("13c", (rollout,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)
