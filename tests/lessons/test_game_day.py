@@ -28,7 +28,7 @@ def test_rejects_every_wrong_component_even_if_the_days_pass(component, exercise
         result = grade("13d", (components,), timeout_factor=TIMEOUT_FACTOR)
         assert result.hint_id == "13d.component_fails", answer.approach
         assert result.verdict.score == (2, 7)
-        assert result.verdict.diagram() != passing_day.draw()
+        assert result.verdict.diagram is passing_day.draw
 
 
 @pytest.mark.slow

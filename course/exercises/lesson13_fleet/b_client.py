@@ -206,6 +206,13 @@ async def _serve_stale_reads(scenario: ClientScenario) -> None:
     await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("applies_stale_release")
     scenario.expect_age("age_reset_by_stale_reply", UPDATE_SECONDS - 0.5, 3 * UPDATE_SECONDS)
+    # A watch cannot start on n3, so a client that watches first has not read from it yet.
+    scenario.step("it restarts again; watches reach n1, but n3 answers gets")
+    current_kv.get = stale_kv.get  # type: ignore[method-assign]
+    scenario.service.next_bucket = current_kv
+    await scenario.service.restart()
+    await scenario.run_for(UPDATE_SECONDS)
+    scenario.expect_release("applies_stale_release")
 
 
 PHASES = (_start_during_outage, _publish_releases, _partition_zone, _serve_stale_reads)
@@ -436,3 +443,10 @@ class ConfigClientResetsAgeOnStaleReply(ConfigClientPolling):
     def handle_entry(self, entry):
         super().handle_entry(entry)
         self.disk["at"] = self.clock()
+
+
+@wrong_answer(hint="applies_stale_release")
+class ConfigClientWatchesAndAcceptsStaleReads(ConfigClientWatchAndPoll):
+    def handle_entry(self, entry):
+        self.disk["newest"] = 0, self.get()
+        super().handle_entry(entry)

@@ -45,6 +45,7 @@ STAGES = (5, 50, 100)
 ROLLOUT_SECONDS = 120.0
 SILENT_SECONDS = 16.0
 SETTLE_SECONDS = 3.0
+RECOVERY_SECONDS = 6.0  # five to roll back, and one for the service to notice
 POLL_SECONDS = 0.1
 
 
@@ -56,7 +57,7 @@ class RolloutScenario(FrozenStruct):
     outcomes: tuple[str, ...]
     unhealthy: int = 0
     silent: bool = False  # partition zone c during the rollout
-    rival: bool = False  # another operator publishes during the last stage
+    rival: Config | None = None  # what another operator publishes during the last stage
 
 
 SCENARIOS = (
@@ -79,8 +80,9 @@ SCENARIOS = (
         "bo starts during ann's rollout", ((0, "ann", V2), (3, "bo", V5)), (DONE, BUSY)
     ),
     RolloutScenario(
-        "cy goes back to v1 during the last stage", ((0, "ann", V2),), (BUSY,), rival=True
+        "cy goes back to v1 during the last stage", ((0, "ann", V2),), (BUSY,), rival=V1
     ),
+    RolloutScenario("cy promotes v2 during the last stage", ((0, "ann", V2),), (BUSY,), rival=V2),
 )
 
 
@@ -97,11 +99,12 @@ SCENARIOS = (
         "skips_canary": "Many services received it at once and failed together. Which one should have tried it first?",
         "advances_too_early": "The next stage began before a failure could show. What does health() report for a service that just switched versions?",
         "treats_silence_as_healthy": "Zone c was silent. What did you know of its services when the next stage began?",
+        "rolls_back_late": "A service had already reported that it was unhealthy. What was your rollout still waiting for?",
         "no_rollback": "The configuration is bad, but the bucket still tells some services to run it. What must you publish?",
         "trial_never_promoted": "Every service runs the new configuration, but it is still `next`. What will they run when another rollout starts?",
         "erases_history": "Entries are missing from the history. A client that has seen revision 5 ignores older ones. How does it learn of the rollback?",
         "ignores_concurrent_rollout": "Your rollout interleaved with another one. How can you detect that before you start, and at each stage?",
-        "ignores_final_rejection": 'You returned "done", but Cy had already restored the old version. What did your last publish return?',
+        "ignores_final_rejection": 'You returned "done", but Cy published during your last stage. What did your last publish return?',
         "wrong_return_value": 'Return "done", "rolled back" or "busy", according to the outcome.',
     },
     compare="One loops over the stages. The other is a control loop that adjusts its last release. Both use compare-and-set at every step, so they detect concurrent operators.",
@@ -134,7 +137,7 @@ async def _check_seed(
             await asyncio.sleep(SILENT_SECONDS)
             await fleet.heal()
     if scenario.rival:
-        await _publish_by_hand(fleet, running[0])
+        await _publish_by_hand(fleet, scenario.rival, running[0])
     results = await asyncio.gather(*running)
     await asyncio.sleep(SETTLE_SECONDS)
     runs = {name: service.runs for name, service in fleet.services.items()}
@@ -148,6 +151,9 @@ async def _check_seed(
         _diagnose(scenario, results, unhealthy, releases) if is_history_intact else "erases_history"
     )
     hint = hint or ("advances_too_early" if _advanced_too_early(log) else "")
+    required = f"{' and '.join(scenario.outcomes)}; at most {scenario.unhealthy} unhealthy; all converge on one version"
+    if not hint and not scenario.silent and _recovered_too_late(fleet):
+        hint, required = "rolls_back_late", "a rollback within 5 s of the first unhealthy report"
     if not hint:
         return None
     outcomes = ", ".join(
@@ -156,7 +162,7 @@ async def _check_seed(
     )
     return not_yet(
         f"{scenario.description}. {outcomes}. Peak unhealthy: {unhealthy}. The bucket: {(await fleet.list_releases())[-1][1]}",
-        f"{' and '.join(scenario.outcomes)}; at most {scenario.unhealthy} unhealthy; all converge on one version",
+        required,
         seed=seed,
         hint=hint,
         trace=[f"{scenario.description}. {outcomes}", *await fleet.format_timeline()],
@@ -164,12 +170,12 @@ async def _check_seed(
     )
 
 
-async def _publish_by_hand(fleet: Fleet, running: "asyncio.Future[object]") -> None:
-    """Publish V1 as soon as the rollout reaches 100 percent."""
+async def _publish_by_hand(fleet: Fleet, config: Config, running: "asyncio.Future[object]") -> None:
+    """Publish `config` as soon as the rollout reaches 100 percent."""
     while not running.done():
         entry = await fleet.kv.get(KEY)
         if json.loads(entry.value or b"{}").get("share") == STAGES[-1]:
-            await publish(fleet.kv, make_release(V1, by="cy"), entry.revision)
+            await publish(fleet.kv, make_release(config, by="cy"), entry.revision)
             return
         await asyncio.sleep(POLL_SECONDS)
 
@@ -178,11 +184,21 @@ def _advanced_too_early(log: Sequence[KeyValue.Entry]) -> bool:
     """Return whether a stage ended before a bad configuration could fail."""
     for before, after in itertools.pairwise(log):
         last, current = json.loads(before.value or b"{}"), json.loads(after.value or b"{}")
+        if current["by"] == "cy":
+            continue  # not the learner's release
         if last["next"] and (current["share"] > last["share"] or current["stable"] == last["next"]):
             lasted = cast("datetime", after.created) - cast("datetime", before.created)
             if lasted.total_seconds() < BAKE_SECONDS:
                 return True
     return False
+
+
+def _recovered_too_late(fleet: Fleet) -> bool:
+    return any(
+        run.state == "unhealthy" and following.since - run.since > RECOVERY_SECONDS
+        for service in fleet.services.values()
+        for run, following in itertools.pairwise(service.runs)
+    )
 
 
 async def _roll_out(fleet: Fleet, learner: Any, wait: float, by: str, config: Config) -> Any:
@@ -218,7 +234,7 @@ def _diagnose(
         if result == DONE
     ]
     last = releases[-1]
-    if last["next"] or last["stable"] != (promoted[0] if promoted else V1):
+    if last["next"] or last["stable"] != (promoted[0] if promoted else scenario.rival or V1):
         return "trial_never_promoted" if DONE in outcomes else "no_rollback"
     return "" if len(outcomes) > 1 or results == outcomes else "wrong_return_value"
 
@@ -419,3 +435,12 @@ async def rollout_ignores_final_rejection(kv, publish, health, config, by):
     result = await _run_stages(kv, publish, health, config, by)
     newest = json.loads((await kv.get(KEY)).value)
     return "done" if result == "busy" and newest["by"] != by and newest["next"] is None else result
+
+
+@wrong_answer(hint="rolls_back_late")
+async def rollout_waits_out_failures(*args):
+    async def is_healthy(health, version, names):
+        await asyncio.sleep(10)
+        return all(health().get(name) == (version, "healthy") for name in names)
+
+    return await _run_stages(*args, is_healthy=is_healthy)

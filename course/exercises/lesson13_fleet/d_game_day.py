@@ -29,7 +29,7 @@ from course.exercises.lesson13_fleet.game_day import DAYS, GameDayResult, run_ga
 from kvcore.lab import sandbox
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise, grade
-from kvcore.lab.feedback import CheckResult, Verdict, VerdictStatus, not_yet, passed
+from kvcore.lab.feedback import CheckResult, Verdict, VerdictStatus, not_yet, passed, unknown
 
 COMPONENT_EXERCISES = {"publish": "13a", "client": "13b", "rollout": "13c"}
 
@@ -59,6 +59,8 @@ def check(components: Any, seeds: Collection[int]) -> Verdict:
         return not_yet("components has the wrong keys", "publish, client and rollout")
     if not isinstance(components["client"], type):
         return not_yet("client is an instance", "the class itself, without parentheses")
+    if not seeds:
+        return unknown("no day was run", more='check("13d", components)')
     days = _run_days(components, seeds)
     failures = _check_components(components)
     # A rollout that does nothing survives every day, so days count only if the components pass.
@@ -88,7 +90,7 @@ def check(components: Any, seeds: Collection[int]) -> Verdict:
         f'check("{failure.id}", {failure.names[0]}) passes',
         hint="component_fails",
         trace=failure.verdict.trace,
-        diagram=failure.verdict.diagram or day.draw,
+        diagram=day.draw,
         score=score,
     )
 
