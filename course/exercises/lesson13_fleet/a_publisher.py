@@ -255,7 +255,11 @@ def _draw_call(call: PublishResult, entries: list[KeyValue.Entry]) -> Picture:
     """Draw the bucket from the expected revision onward, and mark the learner's release."""
     labels = {call.expected_revision: "old"} | dict.fromkeys(call.stored_revisions, "yours")
     boxes = [
-        StripEntry(entry.revision, entry.key, labels.get(entry.revision, "other"))
+        StripEntry(
+            entry.revision,
+            "KEY" if entry.key == KEY else entry.key,
+            labels.get(entry.revision, "other"),
+        )
         for entry in entries
         if entry.revision and entry.revision >= call.expected_revision
     ]

@@ -38,7 +38,11 @@ from kvcore.viz.fleetview import fleet_view
 UPDATE_SECONDS = 3.0  # time allowed to receive or confirm a release
 PARTITION_SECONDS = 8.0
 NAME = "c1"
-INVALID_VALUES = (b"{", b'"v2"', json.dumps(make_release({**V2, "retries": 9}, by="x")).encode())
+INVALID_VALUES = {
+    "malformed JSON": b"{",
+    "a JSON string": b'"v2"',
+    "too many retries": json.dumps(make_release({**V2, "retries": 9}, by="x")).encode(),
+}
 
 
 class ClientCheckError(Exception):
@@ -143,8 +147,8 @@ async def _publish_releases(scenario: ClientScenario) -> None:
     await scenario.publish(make_release(V1, V2, 100, by="ann"))
     await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
-    for value in INVALID_VALUES:
-        scenario.step(f"an operator puts {short_repr(value)}")
+    for description, value in INVALID_VALUES.items():
+        scenario.step(f"an operator puts {description}")
         await scenario.fleet.kv.put(KEY, value)
         await scenario.run_for(UPDATE_SECONDS)
         scenario.expect_release("accepts_invalid_release")

@@ -119,7 +119,7 @@ async def _run_with_silent_zone(
 ) -> str:
     """Run Bo's rollout after `faults`, and partition zone c once the canary has received it."""
     await faults
-    rollout = asyncio.ensure_future(_run_operator(fleet, components, "bo", 0, config))
+    rollout = asyncio.ensure_future(_run_operator(fleet, components, "bo", 1.0, config))
     while not rollout.done() and fleet.services["a1"].version != str(config["version"]):
         await asyncio.wait([rollout], timeout=TICK_SECONDS)
     with fleet.fault("zone c is partitioned during bo's rollout"):
@@ -130,8 +130,9 @@ async def _run_with_silent_zone(
 
 
 async def _lose_an_ack(fleet: Fleet, kv: KeyValue) -> None:
-    with fleet.fault("ann's ack is lost"):
-        await lose_next_ack(kv)
+    since = fleet.clock()
+    await lose_next_ack(kv)  # never returns if Ann reconnects before her first write
+    fleet.faults["ann's ack is lost"] = since, fleet.clock()
 
 
 async def _inject_faults(fleet: Fleet, rng: Random) -> None:
