@@ -21,6 +21,7 @@ _MARKUP_BY_TOKEN = {
     "Token.Literal.Number": '<span class="kv-number">{}</span>',
     "Token.Comment": '<i class="kv-comment">{}</i>',
 }
+_PRE = '<pre style="word-break:normal">{}</pre>'  # inline, so that untrusted notebooks keep it
 _RULES = {
     "": "box-sizing:border-box;max-width:920px;margin:4px 0;padding:8px 12px;"
     "border:1px solid var(--kv-line);border-left:4px solid var(--kv-accent);border-radius:4px;"
@@ -34,8 +35,7 @@ _RULES = {
     ":is(code,pre)": 'font:13px/1.5 ui-monospace,"DejaVu Sans Mono",Menlo,Consolas,monospace;'
     "color:inherit",
     "code": "padding:1px 4px;border-radius:3px;background:var(--kv-fill)",
-    "pre": "margin:6px 0 0;padding:0;border:0;background:none;white-space:pre-wrap;"
-    "word-break:normal",
+    "pre": "margin:6px 0 0;padding:0;border:0;background:none;white-space:pre-wrap",
     ".kv-keyword": "color:var(--kv-leader)",
     ".kv-string": "color:var(--kv-client)",
     ".kv-number": "color:var(--kv-candidate)",
@@ -82,7 +82,7 @@ def render_fields(fields: Iterable[tuple[str, str]]) -> str:
 
 def render_preformatted(text: str) -> str:
     """Return text as HTML that preserves its lines and columns."""
-    return f"<pre>{escape(text)}</pre>"
+    return _PRE.format(escape(text))
 
 
 def render_python(source: str) -> str:
@@ -94,7 +94,7 @@ def render_python(source: str) -> str:
         markup.format(escape("".join(text for _, text in group)))
         for markup, group in groupby(tokens, lambda token: _get_markup(str(token[0])))
     )
-    return f"<pre>{''.join(spans)}</pre>"
+    return _PRE.format("".join(spans))
 
 
 def _get_markup(token: str) -> str:
