@@ -212,7 +212,7 @@ async def _serve_stale_reads(scenario: ClientScenario) -> None:
     scenario.expect_age("age_reset_by_stale_reply", UPDATE_SECONDS - 0.5, 3 * UPDATE_SECONDS)
     # A watch cannot start on n3, so a client that watches first has not read from it yet.
     scenario.step("it restarts again; watches reach n1, but n3 answers gets")
-    current_kv.get = stale_kv.get  # type: ignore[method-assign]
+    current_kv.get = stale_kv.get
     scenario.service.next_bucket = current_kv
     await scenario.service.restart()
     await scenario.run_for(UPDATE_SECONDS)
