@@ -11,6 +11,8 @@ from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed
 
 LONG_BYTES = 70_000
+EDGE_RECORDS = (b"a", b"a\0", b"\0", bytes(16), b" a\n", b"\xff" * LONG_BYTES)
+FINAL_RECORD_HINT = "A record can have any length and end in any byte, even zero. Do you strip bytes from the file, or stop before its end?"
 
 
 @exercise(
@@ -31,6 +33,7 @@ LONG_BYTES = 70_000
         "merges_records": "Several records were merged into one. What marks the end of the first?",
         "duplicates_records": "A record came back more often than it was appended. What does your code write when it starts?",
         "returns_text": "Records are bytes. Return them without decoding.",
+        "loses_final_record": FINAL_RECORD_HINT,
     },
     compare="One slices the data at offsets. The other reads it as a stream, which tracks the offset itself.",
 )
@@ -38,7 +41,7 @@ def check(log: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Append records and restart, without power cuts."""
     for seed in seeds:
         try:
-            verdict = _check_restarts(log, seed)
+            verdict = _check_restarts(log, seed) or check_final_records(log, EDGE_RECORDS, seed)
         except ScheduleFailedError as error:
             return not_yet(error.observed, error.required, seed=seed, hint=error.hint)
         if verdict is not None:
@@ -64,6 +67,26 @@ def _check_restarts(factory: Callable[..., Any], seed: int) -> Verdict | None:
                 hint=_diagnose(records, appended),
                 trace=machine.lines,
                 diagram=machine.draw,
+            )
+    return None
+
+
+def check_final_records(
+    factory: Callable[..., Any], records: Iterable[bytes], seed: int
+) -> Verdict | None:
+    """Check that each record survives a restart when it is the last one in the file."""
+    for record in records:
+        machine = Machine(factory, "final record")
+        machine.append(record)
+        machine.sync()
+        machine.start()
+        if machine.recovered != [record]:
+            return not_yet(
+                f"after a sync and a restart, records() {describe_difference(machine.recovered, [record])}",
+                "the synced record, unchanged",
+                seed=seed,
+                hint="loses_final_record",
+                trace=machine.lines,
             )
     return None
 
@@ -215,3 +238,10 @@ class LogMissingReturn(LogLengthPrefix):
 class LogReturnsText(LogLengthPrefix):
     def records(self):
         return [record.decode("latin-1") for record in super().records()]
+
+
+@wrong_answer(hint="loses_final_record")
+class LogStripsZeros(LogLengthPrefix):
+    def __init__(self, file):
+        file.truncate(len(file.read().rstrip(b"\0")))
+        super().__init__(file)

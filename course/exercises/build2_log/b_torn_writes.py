@@ -6,6 +6,11 @@ from random import Random
 from typing import Any
 from zlib import crc32
 
+from course.exercises.build2_log.a_append_and_replay import (
+    EDGE_RECORDS,
+    FINAL_RECORD_HINT,
+    check_final_records,
+)
 from course.exercises.build2_log.machine import Machine, PowerCutInterrupt, describe_difference
 from course.exercises.build3_replication.run_schedule import ScheduleFailedError
 from kvcore.custom_code import CustomCodeError
@@ -41,6 +46,7 @@ TRACE_LINES = 40
         "cost_grows_with_log": "Appends get more expensive as the log grows. Which existing bytes do you read or write again?",
         "raises_on_torn_tail": "The file can end anywhere, even inside a length field. The server must still start.",
         "drops_intact_record": "This record was intact and on disk. Truncate only what follows the last intact record.",
+        "loses_final_record": FINAL_RECORD_HINT,
     },
     compare="One truncates the torn tail at startup, and the other at the first append. Both are correct, because no record is ever written after garbage.",
 )
@@ -254,6 +260,13 @@ def _check_group_commit(factory: Callable[..., Any], seed: int) -> Verdict | Non
     return None
 
 
+def _check_intact_tail(factory: Callable[..., Any], seed: int) -> Verdict | None:
+    """Recover many intact logs, so that some end in zero even if the checksum comes last."""
+    rng = Random(f"b2b/{seed}/intact")
+    records = [*EDGE_RECORDS, *(rng.randbytes(4) for _ in range(256))]
+    return check_final_records(factory, records, seed)
+
+
 SCHEDULES = (
     _check_power_cuts,
     _check_zeroed_tail,
@@ -261,6 +274,7 @@ SCHEDULES = (
     _check_interrupted_calls,
     _check_group_commit,
     _check_append_cost,
+    _check_intact_tail,
 )
 
 # Solutions, which `reveal` prints.
@@ -523,3 +537,10 @@ class LogDropsLastRecord(_CustomRecovery):
     def read(self, data):
         recovered, _ = super().read(data)
         return recovered[:-1], sum(8 + len(stored) for stored in recovered[:-1])
+
+
+@wrong_answer(hint="loses_final_record")
+class LogStripsZerosAtStartup(LogTruncatesAtStartup):
+    def __init__(self, file):
+        file.truncate(len(file.read().rstrip(b"\0")))
+        super().__init__(file)

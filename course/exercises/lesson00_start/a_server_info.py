@@ -47,6 +47,7 @@ from kvcore.node.monitor.system import SERVER_PING
         "closes_connection": "The caller still needs `nc` after your function returns. Who should close it?",
         "wrong_return_type": "Return two strings that the caller can unpack: name, start = await get_server_info(nc).",
         "wait": "No reply arrived. Did you send the request through the `nc` argument, with a reply address?",
+        "leaks_subscription": "The result is correct, but your inbox subscription outlives the call. When can you unsubscribe?",
     },
     compare="request() creates an inbox, subscribes, publishes and waits. The second solution does those steps by hand.",
 )
@@ -84,6 +85,7 @@ async def _check_server(
     await asyncio.sleep(rng.uniform(10, 600))
     client = await cluster.connect()
     log.record("a client connects")
+    subscription_counts = []
     for phase in ("", " after a restart"):
         await asyncio.sleep(rng.uniform(5, 60))
         result = await call_answer(get_server_info, client)
@@ -100,6 +102,11 @@ async def _check_server(
         if client.is_closed:
             feedback = "your function closed `nc`", "`nc` stays open"
             return not_yet(*feedback, seed=seed, hint="closes_connection", trace=log.lines)
+        # The first request() opens a shared reply subscription, so only later growth is a leak.
+        subscription_counts.append(len(client._subs))
+        if subscription_counts[-1] > subscription_counts[0]:
+            feedback = "each call leaves a subscription open", "no leaked subscriptions"
+            return not_yet(*feedback, seed=seed, hint="leaks_subscription", trace=log.lines)
         earlier_results.append(result)
         started_ns = await restart_server(cluster, log, rng.uniform(1, 60))
         while not client.is_connected:
@@ -266,4 +273,12 @@ async def get_server_info_no_reply_subject(nc):
 @wrong_answer(hint="error")
 async def get_server_info_misspelled_subject(nc):
     status = json.loads((await nc.request("$SYS.REQ.SERVER.PONG", b"")).data)
+    return status["server"]["name"], status["statsz"]["start"]
+
+
+@wrong_answer(hint="leaks_subscription")
+async def get_server_info_never_unsubscribes(nc):
+    subscription = await nc.subscribe(nc.new_inbox())
+    await nc.publish("$SYS.REQ.SERVER.PING", b"", reply=subscription.subject)
+    status = json.loads((await subscription.next_msg()).data)
     return status["server"]["name"], status["statsz"]["start"]

@@ -105,6 +105,7 @@ class TextReadHarness(Struct):
         "ignores_delete": "The key was deleted after it was put. What does kv.get do now, and does your function call it?",
         "mishandles_invalid_utf8": "Not every value is valid UTF-8. Keep the readable part and mark the invalid bytes: see the errors= argument of bytes.decode.",
         "swallows_errors": "The server did not reply, so you don't know whether the key has a value. Does your except clause catch more than a missing key?",
+        "leaks_watcher": "The result is correct, but each call leaves a watcher that keeps receiving updates. Where do you stop it?",
     },
     compare="One solution calls get and catches KeyNotFoundError. The other watches the key and inspects the latest entry's operation, which costs a consumer on the server.",
 )
@@ -131,6 +132,7 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> V
         _check_values,
         _check_missing_keys,
         _check_invalid_utf8,
+        _check_cleanup,
     ):
         verdict = await check_stage(harness, rng)
         if verdict is not None:
@@ -192,6 +194,16 @@ async def _check_invalid_utf8(harness: TextReadHarness, rng: Random) -> Verdict 
 def _is_encodable(text: str) -> bool:
     """Return whether `text` can be encoded as UTF-8, which rules out lone surrogates."""
     return text.encode("utf-8", "replace").decode() == text
+
+
+async def _check_cleanup(harness: TextReadHarness, rng: Random) -> Verdict | None:
+    key, subscriptions = rng.choice(KEYS), harness.kv._js._nc._subs
+    await harness.put(key, b"on")
+    count_before = len(subscriptions)
+    verdict = await harness.expect_value(key, "on", "value_not_decoded")
+    if verdict is None and len(subscriptions) > count_before:
+        return harness.reject(key, "left a subscription open", "no leaked watcher", "leaks_watcher")
+    return verdict
 
 
 async def _check_timeout(
@@ -420,3 +432,9 @@ async def get_text_swallows_nats_errors(kv, key):
     except nats.errors.Error:
         return None
     return (entry.value or b"").decode("utf-8", errors="replace")
+
+
+@wrong_answer(hint="leaks_watcher")
+async def get_text_never_stops_watcher(kv, key):
+    entry = await (await kv.watch(key)).updates()
+    return None if entry is None or entry.operation else entry.value.decode(errors="replace")

@@ -36,7 +36,7 @@ from kvcore.lab.simulated_check import call_answer, in_simulation
 from kvcore.sim.request_gate import get_transport
 
 CONTENDING_CLIENTS = "ABCDEF"
-MAX_ATTEMPTS = 50
+MIN_ATTEMPTS, MAX_ATTEMPTS = 20, 50
 MAX_REQUESTS = 400
 ACK_DELAY_SECONDS = 6.0  # Longer than nats-py's 5 s timeout.
 SLEEP_SECONDS = 0.05  # How long the scheduler waits for a client that is backing off.
@@ -180,7 +180,10 @@ async def _check_retry_limit(
     await asyncio.gather(call, return_exceptions=True)
     error = call.exception() if ended else None
     if isinstance(error, KeyWrongLastSequenceError):
-        return None
+        if tries >= MIN_ATTEMPTS:
+            return None
+        observed = f"increment gave up after {tries} rejections"
+        return not_yet(observed, f"at least {MIN_ATTEMPTS}", seed=seed, hint="gives_up_early")
     calls = [describe(exchange) for exchange in harness.recorder.exchanges]
     is_put = any(operation.request.startswith("puts") for operation in calls)
     return not_yet(

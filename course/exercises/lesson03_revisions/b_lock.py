@@ -1,8 +1,8 @@
 """Exercise 03b: a lock on one key, with a ten-second lease.
 
-Each scenario acquires and releases a fresh lock in virtual time. Two races are too rare to hit at
-random, so request gates force them: concurrent acquires (in every interleaving), and a lock that
-expires and changes owner while the old owner's release is in flight.
+Each scenario acquires and releases a fresh lock in virtual time. Three races are too rare to hit at
+random, so request gates force them: concurrent acquires (in every interleaving), a lock that expires
+during an acquire, and one that changes owner while the old owner's release is in flight.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from nats.aio.client import Client
 from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError
 from nats.js.kv import KeyValue
 
-from course.exercises.lesson03_revisions.interleavings import advance_to_write
+from course.exercises.lesson03_revisions.interleavings import advance_to_write, wait_for_request
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import defer_interleaving
@@ -41,7 +41,7 @@ WRONG_LAST_SEQUENCE = 10071
     hints=(
         "Which of your requests decides who holds the lock? Can it succeed for two clients?",
         "`create` lets the server decide who was first. Releasing needs a compare-and-set too: is the key's latest revision still yours?",
-        "acquire: try return await kv.create(lock, owner.encode()); on KeyWrongLastSequenceError return None. release: try await kv.delete(lock, last=token), return True; on APIError return False.",
+        "acquire: try return await kv.create(lock, owner.encode()); on KeyWrongLastSequenceError or KeyNotFoundError (the lock expired during the call) return None. release: try await kv.delete(lock, last=token), return True; on APIError return False.",
     ),
     wrong={
         "check_then_put": "Both clients saw a free lock, and both wrote. Which method checks and writes atomically?",
@@ -56,6 +56,7 @@ WRONG_LAST_SEQUENCE = 10071
         "mishandles_missing_key": "After the lock expires, `get` raises KeyNotFoundError. Who holds the lock then, and what should your function return?",
         "token_not_unique": "The same owner acquired the lock twice, then released it with the first, expired token. What distinguishes the two acquisitions?",
         "denies_valid_release": "The caller still held the lock when it called release. What should release return?",
+        "expires_during_acquire": "After a rejection, nats-py's `create` reads the key, and raises KeyNotFoundError if it has just expired. Did you acquire the lock in that case?",
     },
     compare="One solution deletes the key, and the other writes an empty owner. Both rely on the server's compare-and-set for mutual exclusion.",
 )
@@ -144,6 +145,9 @@ async def _run_scenarios(
         or await _check_delayed_release(
             _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[holder]
         )
+        or await _check_expiry_during_acquire(
+            _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[rival]
+        )
     )
     return verdict or await _check_concurrent_acquire(cluster, learner, seed)
 
@@ -231,6 +235,28 @@ async def _check_delayed_release(
     return None
 
 
+async def _check_expiry_during_acquire(
+    scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str, client: Client
+) -> Verdict | None:
+    """Let the lock expire between the first and second requests of the rival's acquire."""
+    await scenario.acquire(kv[holder], holder)
+    await scenario.wait(TTL_SECONDS - 1)
+    with RequestGate(client) as gate:
+        call = asyncio.ensure_future(scenario.acquire(kv[rival], rival))
+        if await wait_for_request(call, gate):
+            gate.deliver_next()
+        scenario.lines.append(f"{rival} begins to acquire")
+        await scenario.wait(2)
+    try:
+        token = await call
+    except KeyNotFoundError:
+        scenario.lines.append("the lock has expired, and acquire raises KeyNotFoundError")
+        return scenario.reject("a token or None", "expires_during_acquire")
+    if _is_token(token) and not await _is_locked(kv[rival], scenario.lock):
+        return scenario.reject(f"None: {rival} never wrote the key", "expires_during_acquire")
+    return None
+
+
 async def _check_concurrent_acquire(
     cluster: BaseCluster, learner: tuple[Any, Any], seed: int
 ) -> Verdict | int:
@@ -281,7 +307,8 @@ async def acquire_create_and_delete(kv, lock, owner):
     """Create the key, and use its revision as the token."""
     try:
         return await kv.create(lock, owner.encode())
-    except KeyWrongLastSequenceError:
+    except (KeyWrongLastSequenceError, KeyNotFoundError):
+        # After a rejection, create reads the key, which may have expired in the meantime.
         return None
 
 
@@ -473,3 +500,11 @@ async def acquire_check_then_create(kv, lock, owner):
 @wrong_answer(hint="error", part="acquire")
 async def acquire_forgot_to_encode(kv, lock, owner):
     return await kv.create(lock, owner)
+
+
+@wrong_answer(hint="expires_during_acquire", part="acquire")
+async def acquire_catches_only_rejection(kv, lock, owner):
+    try:
+        return await kv.create(lock, owner.encode())
+    except KeyWrongLastSequenceError:
+        return None

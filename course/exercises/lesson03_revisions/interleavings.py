@@ -123,14 +123,14 @@ class CounterHarness:
 
 async def advance_to_write(call: "asyncio.Future[Any]", gate: RequestGate) -> bool:
     """Release reads until `call` has a write at the gate; return False if it finishes first."""
-    while await _wait_for_request(call, gate):
+    while await wait_for_request(call, gate):
         if b"PUB $KV." in gate.head:
             return True
         gate.deliver_next()
     return False
 
 
-async def _wait_for_request(call: "asyncio.Future[Any]", gate: RequestGate) -> bool:
+async def wait_for_request(call: "asyncio.Future[Any]", gate: RequestGate) -> bool:
     """Wait until `call` has a request at the gate; return False if it finishes first."""
     waiting = asyncio.ensure_future(gate.wait_for_request())
     await asyncio.wait([call, waiting], return_when=asyncio.FIRST_COMPLETED)

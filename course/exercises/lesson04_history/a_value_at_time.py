@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, timedelta
 from random import Random
 from typing import Any, TypeAlias
 
@@ -113,7 +113,9 @@ async def _populate_bucket(
         else:
             await (kv.delete(key) if kind == "delete" else kv.purge(key))
         is_tombstone = kind in ("delete", "purge")
-        writes[key].append(TimedWrite(cluster.now(), kind, None if is_tombstone else value))
+        created = (await kv.history(key))[-1].created
+        assert isinstance(created, datetime)
+        writes[key].append(TimedWrite(created, kind, None if is_tombstone else value))
         await _advance_clock(cluster, rng)
     now = await _advance_clock(cluster, rng)
     timelines = []
@@ -160,6 +162,7 @@ async def _count_retained(kv: KeyValue, key: str) -> int:
         "treats_empty_as_deleted": "An empty value is still a value. What distinguishes an empty put from a tombstone?",
         "mishandles_missing_key": "kv.history raises NoKeysError for a key with no messages. What should as_of return for such a key?",
         "wrong_return_type": "Return the value as bytes, or None, or UNKNOWABLE.",
+        "excludes_entry_at_t": "An entry was created exactly at t. Does your comparison include it?",
     },
     compare="One solution scans backward, and the other replays the entries in order. Both need the bucket's history limit, which the messages alone don't reveal.",
 )
@@ -190,7 +193,19 @@ async def _check_bucket(cluster: BaseCluster, as_of: Any, seed: int) -> Verdict 
                 return _build_verdict("NoKeysError", allowed, timeline, timestamp, seed)
             if not _is_allowed(result, allowed):
                 return _build_verdict(result, allowed, timeline, timestamp, seed)
-    return sum(len(timeline.query_times) for timeline in timelines)
+    verdict = await _check_exact_time(kv, as_of, timelines[0], seed)
+    return verdict or sum(len(timeline.query_times) for timeline in timelines)
+
+
+async def _check_exact_time(
+    kv: KeyValue, as_of: Any, timeline: KeyTimeline, seed: int
+) -> Verdict | None:
+    write = timeline.writes[-1]
+    result = await call_answer(as_of, kv, timeline.key, write.timestamp)
+    if result == write.value:
+        return None
+    verdict = _build_verdict(result, (write.value,), timeline, write.timestamp, seed)
+    return replace(verdict, hint="excludes_entry_at_t")
 
 
 def _has_hard_coded_limit(as_of: Any, seed: int) -> bool:
@@ -524,3 +539,8 @@ async def as_of_returns_entry(kv, key, t):
     entries = await _read_history(kv, key)
     earlier = [entry for entry in entries if entry.created <= t]
     return earlier[-1] if earlier else await _infer_initial_value(kv, entries)
+
+
+@wrong_answer(hint="excludes_entry_at_t")
+async def as_of_strictly_before(kv, key, t):
+    return await as_of_walk_back(kv, key, t - timedelta(microseconds=1))

@@ -163,7 +163,7 @@ def _choose_hint(
         return "caches_leader"
     if actual == simulation.leader(f"KV_{DECOY_BUCKET}"):
         return "queries_wrong_stream"
-    if actual not in simulation.hosts:
+    if not isinstance(actual, str) or actual not in simulation.hosts:
         return "hard_coded_name" if actual else "misses_leader"
     if actual == _server_of(client):
         return "returns_connected_server"

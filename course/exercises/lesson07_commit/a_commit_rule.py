@@ -52,7 +52,7 @@ class InvalidCommitIndexError(ValueError):
         "commits_old_term_entry": "A majority has this entry, but it is from an earlier term. Could a server without it still win an election? See the logs at the end of show_trace.",
         "waits_for_newest_entry": "Under load, there is always a newer entry that is not yet on a majority. Must older entries wait for it?",
         "blocked_by_old_term_entry": "The last entry on a majority is from the leader's own term. Do the terms of earlier entries matter?",
-        "commit_index_decreases": "The commit index must never decrease. What should you return when nothing new is on a majority?",
+        "commit_index_decreases": "The commit index must never decrease, even if a new voter lags behind. What should you return when nothing new is on a majority?",
         "wrong_return_type": "Always return an int: the new commit index or the current one.",
     },
     compare="One solution sorts the match indexes; the other counts replicas backward from the end of the log. Both check only one entry's term, because terms in a log never decrease.",
@@ -67,6 +67,7 @@ def check(rule: Rule, seeds: Iterable[int]) -> Verdict:
             _check_pending_entry,
             _check_inherited_entry,
             _check_figure_8,
+            _check_added_voter,
         ):
             verdict = _run_schedule(schedule, rule, rng, seed)
             if verdict is not None:
@@ -212,6 +213,15 @@ def _check_figure_8(rule: Rule, rng: Random, seed: int) -> Verdict | None:
         + ["  " + format_log(group, name) for name in sorted(names)],
         diagram=defer_logs(group),
     )
+
+
+def _check_added_voter(rule: Rule, rng: Random, _seed: int) -> None:
+    """Raise InvalidCommitIndexError if a new, lagging voter makes the commit index decrease."""
+    group, (leader, *others) = _start_group(rule, rng, 3)
+    group.elect(leader, *others)
+    commit = group.put(leader, "x=1")
+    matches = (commit, commit, commit - 1, 0)  # a majority of three is not a majority of four
+    _build_rules(rule).advance_commit(matches, group.state(leader).log, group[leader].term, commit)
 
 
 def find_lost_commit(group: RaftHarness) -> str:

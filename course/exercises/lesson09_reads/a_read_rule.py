@@ -77,17 +77,18 @@ def check(rule: ReadRule, seeds: Iterable[int]) -> Verdict:
     return passed(f"no stale read from {count} deposed leaders")
 
 
-def _start_group(rule: ReadRule, names: str = "abc") -> RaftHarness:
-    """Return a group with leader `a` and identical logs."""
+def _start_group(rule: ReadRule, size: int = 3) -> RaftHarness:
+    """Return a group with leader n1 and identical logs."""
+    names = [f"n{number}" for number in range(1, size + 1)]
     group = RaftHarness(names, rules=replace(PAPER, may_serve_read=rule), batching=False)
-    group.elect("a", *names[1:])
-    group.exchange("a")
+    group.elect("n1", *names[1:])
+    group.exchange("n1")
     return group
 
 
 def _trim_trace(group: RaftHarness) -> list[str]:
     """Return the trace without the initial election."""
-    starts = ("a client reads", "a appends")
+    starts = ("a client reads", "n1 appends")
     first = next(position for position, line in enumerate(group.trace) if line.startswith(starts))
     return group.trace[first:]
 
@@ -96,10 +97,10 @@ def _check_majorities(rule: ReadRule) -> Verdict | None:
     """Check that a read is served exactly when a majority has confirmed."""
     for size in _SIZES:
         for others in range(size):
-            group = _start_group(rule, "abcde"[:size])
-            number = group.read("a")
-            for name in "bcde"[:others]:
-                group.exchange("a", name)
+            group = _start_group(rule, size)
+            number = group.read("n1")
+            for name in group.names[1 : others + 1]:
+                group.exchange("n1", name)
             confirmations, is_served = others + 1, number in group.served
             if is_served == (confirmations > size // 2):
                 continue
@@ -125,9 +126,9 @@ def _check_earlier_round(rule: ReadRule) -> Verdict | None:
     """Check that confirmations from before a read arrived don't count."""
     group = _start_group(rule)
     for _ in range(2):  # two reads that all confirm
-        group.read("a")
-        group.exchange("a")
-    number = group.read("a")
+        group.read("n1")
+        group.exchange("n1")
+    number = group.read("n1")
     if number not in group.served:
         return None
     return not_yet(
@@ -141,10 +142,10 @@ def _check_earlier_round(rule: ReadRule) -> Verdict | None:
 def _check_later_round(rule: ReadRule) -> Verdict | None:
     """Check that confirming a round also confirms earlier rounds."""
     group = _start_group(rule)
-    number = group.read("a")
+    number = group.read("n1")
     group.drop()
-    group.read("a")
-    group.exchange("a")
+    group.read("n1")
+    group.exchange("n1")
     if number in group.served:
         return None
     return not_yet(
@@ -158,20 +159,20 @@ def _check_later_round(rule: ReadRule) -> Verdict | None:
 def _check_new_leader(rule: ReadRule) -> Verdict | None:
     """Check that a new leader serves no read until its commit index is up to date."""
     group = _start_group(rule)
-    index = group.put("a", "tea=12")
-    group.deliver("a", "b")
-    group.deliver("b", "a")
+    index = group.put("n1", "tea=12")
+    group.deliver("n1", "n2")
+    group.deliver("n2", "n1")
     group.drop()
-    group.crash("a")
-    group.elect("b", "c")
+    group.crash("n1")
+    group.elect("n2", "n3")
     group.drop()
-    number = group.read("b")
-    group.exchange("b", "c")
+    number = group.read("n2")
+    group.exchange("n2", "n3")
     if group.served.get(number, index) >= index:
         return None
     return not_yet(
-        f"a acked tea=12 at index {index}, but the next leader, b, served a read at index {group.served[number]}",
-        "no read served until an entry of b's own term is committed",
+        f"n1 acked tea=12 at index {index}, but the next leader, n2, served a read at index {group.served[number]}",
+        "no read served until an entry of n2's own term is committed",
         hint="serves_before_own_commit",
         trace=_trim_trace(group),
         diagram=defer_logs(group),

@@ -53,7 +53,7 @@ class AdmissionCase(FrozenStruct):
 
 
 def generate_configs(rng: Random) -> Iterator[Settings]:
-    """Yield ten stream configurations with randomized limits."""
+    """Yield stream configurations with randomized limits."""
     byte_limit = {"max_bytes": rng.choice((180, 200, 230))}
     kinds: tuple[dict[str, object], ...] = (
         {"history": 1, **byte_limit},
@@ -66,6 +66,9 @@ def generate_configs(rng: Random) -> Iterator[Settings]:
         {"history": rng.choice((1, 2)), "discard": "old", "max_msgs": 3},
         {"max_msg_size": 45, "discard": "old", "max_msgs": 4, **byte_limit},
         {"history": 2},
+        {"max_msgs": 1, "max_msg_size": 30},
+        {"max_msgs": 1, "max_msg_size": 27, "discard": "old"},
+        {"max_msg_size": 1},
     )
     for kind in kinds:
         yield {**UNLIMITED, **kind}

@@ -22,7 +22,7 @@ from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
     seeds=1,
     hints=(
         "Print one reply. Which part is configuration, and which is current state?",
-        "`config` has `num_replicas` and `discard`. `cluster` has `leader` and `replicas`, a list of followers with `current` and, if down, `offline`. A standalone server has one replica and no `cluster`.",
+        "`config` has `num_replicas` and `discard`. `cluster` has `leader` and `replicas`, a list of followers with `current` and, if down, `offline`. A standalone server has one replica and no `replicas` list.",
         "info = json.loads(reply); peers = info.get('cluster', {}).get('replicas', []); up = sum(p['current'] and not p.get('offline', False) for p in peers); then num_replicas and discard from info['config'], and 1 + up.",
     ),
     wrong={
@@ -34,7 +34,7 @@ from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
         "ignores_current_flag": "This server was killed, so it is not marked `offline` yet. Which other field shows the failure?",
         "ignores_offline_flag": "This server just shut down gracefully, so it is still `current`. Which other field shows that it is down?",
         "omits_leader": "The list contains only followers. Which other server has a replica?",
-        "error": "See the error above. A standalone server's reply lacks a section that a cluster's has.",
+        "error": "See the error above. A standalone server's reply lacks a field that a cluster's has.",
     },
     compare="One reads the JSON directly, and the other parses it with nats-py. Both must handle missing sections, and add the leader to `replicas`.",
 )
@@ -78,6 +78,8 @@ def _diagnose(actual: object, expected: tuple[int, str, int], wrong: list[str]) 
     if not isinstance(actual, tuple) or len(actual) != len(expected):
         return "wrong_return_type"
     replicas, discard, healthy = actual
+    if not isinstance(healthy, int):
+        return "wrong_return_type"
     if discard != expected[1]:
         return "assumes_discard_policy"
     if replicas != expected[0]:
