@@ -1,4 +1,4 @@
-"""Error reporting and CPU limits for learner code that runs inside a server.
+"""Error reporting, result conversion and CPU limits for learner code that runs inside a server.
 
 A server can run custom consensus (`raft/custom.py`). The simulator also accepts a custom store
 (`jetstream/stream/custom.py`), log (`storage/custom.py`) or Raft rule (`sim/views.py`). An
@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from traceback import walk_tb
 from types import FrameType
+from typing import Any
 
 LIMIT_SECONDS = 5.0  # CPU time that custom code may use per event
 
@@ -33,6 +34,23 @@ def custom_code(*allowed: type[Exception]) -> Iterator[None]:
         frame, line = learner_frames[-1]
         location = f"{frame.f_code.co_qualname}, line {line}"
         raise CustomCodeError(f"{location}: {type(error).__name__}: {error}") from None
+
+
+def from_numpy(value: Any, depth: int = 3) -> Any:
+    """Convert NumPy scalars and arrays to built-in types, without importing NumPy.
+
+    Built-in containers are searched `depth` levels deep, and copied only if an item changes.
+    """
+    kind = type(value)
+    if kind.__module__ == "numpy" and hasattr(value, "tolist"):
+        return value.tolist()
+    if not depth or kind not in (tuple, list, set, dict):
+        return value
+    items = list(value.values() if kind is dict else value)
+    converted = [from_numpy(item, depth - 1) for item in items]
+    if all(new is old for new, old in zip(converted, items, strict=True)):
+        return value
+    return kind(zip(value, converted, strict=True) if kind is dict else converted)
 
 
 def _is_learner_frame(frame: FrameType) -> bool:

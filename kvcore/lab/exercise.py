@@ -30,6 +30,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Literal, TypeAlias
 
 from kvcore.cluster.notebook import running_ipython
+from kvcore.custom_code import from_numpy
 from kvcore.lab import panels, progress_file, sandbox, stubs
 from kvcore.lab.answers import right_answers
 from kvcore.lab.exercise_modules import import_exercise
@@ -149,7 +150,7 @@ def grade(
                 task, not_yet(observed, f"{name} itself, without parentheses: {call}")
             )
     cases = _SeedTracker(list(seeds if seeds is not None else range(1, task.seeds + 1)))
-    learner = task.learner(answers)
+    learner = task.learner(from_numpy(answers))
 
     def run_check() -> Verdict:
         with sandbox.track_progress(cases.describe_progress):

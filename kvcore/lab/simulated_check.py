@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.custom_code import from_numpy
 from kvcore.lab import sandbox
 from kvcore.lab.check_diagrams import defer_writes
 from kvcore.lab.feedback import Verdict, VerdictStatus, clip
@@ -87,5 +88,5 @@ async def call_answer(
     async with asyncio.timeout(seconds):
         value = function(*arguments)
         if inspect.iscoroutine(value):
-            return await sandbox.await_limited(value)
-        return await value if inspect.isawaitable(value) else value
+            return from_numpy(await sandbox.await_limited(value))
+        return from_numpy(await value if inspect.isawaitable(value) else value)

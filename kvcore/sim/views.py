@@ -17,7 +17,7 @@ from typing import Any, TypeAlias
 
 from msgspec.structs import replace
 
-from kvcore.custom_code import CustomCodeError, custom_code
+from kvcore.custom_code import CustomCodeError, custom_code, from_numpy
 from kvcore.limits import Nanos
 from kvcore.node.node import Node
 from kvcore.raft.core import Raft
@@ -169,7 +169,7 @@ def _wrap_custom_rule(name: str, rule: RuleFunction) -> RuleFunction:
 
     def call_rule(*args: object) -> object:
         with custom_code():
-            result = rule(*args)
+            result = from_numpy(rule(*args))
         if name not in _NUMERIC_RETURN_TYPES:
             return bool(result)
         if not isinstance(result, _NUMERIC_RETURN_TYPES[name]):

@@ -7,6 +7,7 @@ from inspect import iscoroutinefunction
 from random import Random
 from typing import Any
 
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.exercise import exercise
@@ -73,7 +74,7 @@ def _compare_with_model(factory: Callable[[], Any], rng: Random, seed: int) -> V
         key = rng.choice(keys)
         plain = [b"red", b"blue", b"10"]
         value = rng.choice(plain if step < PLAIN_STEPS else [*plain, b"", None])
-        actual = instance.put(key, value, None)
+        actual = from_numpy(instance.put(key, value, None))
         if not step:
             _wait_for_clock_tick()
         twin_revision = twin.put(key, value, None)
@@ -102,7 +103,7 @@ def _compare_with_model(factory: Callable[[], Any], rng: Random, seed: int) -> V
         highest, last[key] = actual, (actual, value)
         counts[key] += 1
         for read_key in (key, *keys):
-            actual = instance.get(read_key)
+            actual = from_numpy(instance.get(read_key))
             lines.append(f"store.get({read_key!r})  → {short_repr(actual)}")
             if actual != last.get(read_key):
                 observed = f"get({read_key!r}) returned {short_repr(actual)}"

@@ -7,6 +7,7 @@ from typing import Any
 from nats.js.errors import APIError
 
 from course.exercises.build1_store.a_put_and_get import defer_contents
+from kvcore.custom_code import from_numpy
 from kvcore.jetstream.stream.custom import WrongRevision
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
@@ -66,7 +67,7 @@ def _compare_with_model(store: Any, replayed: Any, rng: Random, seed: int) -> Ve
         rejection: Exception | None = None
         actual: object = None
         try:
-            actual = store.put(key, value, expected)
+            actual = from_numpy(store.put(key, value, expected))
         except (WrongRevision, APIError, ValueError, AssertionError, RuntimeError) as error:
             rejection = error
         outcome = f"raised {rejection!r}" if rejection else f"returned {short_repr(actual)}"
@@ -136,7 +137,7 @@ def _check_large_revision(store: Any, seed: int) -> Verdict | None:
 def _put_unconditionally(store: Any, key: str, value: bytes | None) -> object:
     """Return the new revision, or the WrongRevision that the put raised."""
     try:
-        return store.put(key, value, None)
+        return from_numpy(store.put(key, value, None))
     except WrongRevision as error:
         return error
 

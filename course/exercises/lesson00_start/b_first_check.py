@@ -20,6 +20,7 @@ from course.exercises.lesson00_start.experiments import (
 )
 from kvcore import limits
 from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.custom_code import from_numpy
 from kvcore.lab import sandbox, stubs
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
@@ -108,7 +109,7 @@ def _find_mismatch(
     function: Callable[..., object], cases: list[_UptimeCase]
 ) -> _UptimeMismatch | None:
     for case in cases:
-        result = function(json.loads(json.dumps(case.reply)))
+        result = from_numpy(function(json.loads(json.dumps(case.reply))))
         hint = _diagnose(result, case)
         if hint is not None:
             name = getattr(function, "__name__", "it")

@@ -16,6 +16,7 @@ from nats.js.errors import KeyNotFoundError, NotFoundError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.exercise import exercise
@@ -165,7 +166,7 @@ def _check_get(kv_get: Any, step: BucketStep, seed: int) -> Verdict | None:
     for key in dict.fromkeys((step.key, *step.expected_by_key)):
         expected = step.expected_by_key[key]
         stream = step.copy_messages()
-        result = kv_get(stream, key)
+        result = from_numpy(kv_get(stream, key))
         if stream != list(step.log):
             changed = f"kv_get(stream, {key!r}) modified the stream"
             return not_yet(changed, "an unmodified stream", seed=seed, hint="mutates_input")
@@ -235,7 +236,7 @@ def _diagnose_get(result: Any, step: BucketStep, key: str) -> str:
 
 def _check_keys(kv_keys: Any, step: BucketStep, seed: int) -> Verdict | None:
     expected = sorted(key for key, entry in step.expected_by_key.items() if entry is not None)
-    result = kv_keys(step.copy_messages())
+    result = from_numpy(kv_keys(step.copy_messages()))
     is_list = isinstance(result, list | tuple | set | frozenset | dict)
     is_list = is_list and all(isinstance(key, str) for key in result)
     if is_list and sorted(result) == expected:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import DeferredDiagram, defer_strip
 from kvcore.lab.cluster_diagrams import bucket_log
@@ -97,7 +98,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     for count, seed in enumerate(seeds, start=1):
         first = seed if count == 1 else first
         n, log, survivors = _build_case(seed)
-        result = trim([replace(entry) for entry in log], n)
+        result = from_numpy(trim([replace(entry) for entry in log], n))
         hint = _diagnose(result, n, log, survivors)
         if hint is not None:
             kept = _extract_revisions(result)

@@ -16,6 +16,7 @@ from nats.aio.client import Client
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.cluster_diagrams import bucket_log
@@ -223,7 +224,7 @@ def _check_cache(local_cache: Any, case: CacheCase, seed: int) -> Verdict | None
                 hint="wrong_return_type",
                 trace=_format_trace(case, position),
             )
-        verdict = _check_ready(cache.ready, case, position, seed)
+        verdict = _check_ready(from_numpy(cache.ready), case, position, seed)
         if verdict is not None:
             return verdict
     for key in KEYS:

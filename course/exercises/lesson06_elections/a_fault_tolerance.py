@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from course.exercises.lesson06_elections.election_trials import start_group
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import defer_logs
 from kvcore.lab.exercise import exercise
@@ -81,7 +82,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Check `tolerates` for each group size, then the three replication factors."""
     tolerates, replicas = learner
     for seed in seeds:
-        answers = [tolerates(n) for n in SIZES]
+        answers = [from_numpy(tolerates(n)) for n in SIZES]
         tolerances = [(n - 1) // 2 for n in SIZES]
         for n, actual, expected in zip(SIZES, answers, tolerances, strict=True):
             if actual != expected or isinstance(actual, bool):

@@ -12,6 +12,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import defer_logs, defer_violation
 from kvcore.lab.exercise import exercise
@@ -96,7 +97,7 @@ def _run_schedule(schedule: ScheduleCheck, rule: Rule, rng: Random, seed: int) -
 
 def _build_rules(rule: Rule) -> Rules:
     def checked_rule(matches: tuple[int, ...], log: Log, term: int, commit: int) -> int:
-        new_commit = rule(matches, log, term, commit)
+        new_commit = from_numpy(rule(matches, log, term, commit))
         call = f"advance_commit({matches}, log, {term}, {commit})"
         if type(new_commit) is not int:
             raise InvalidCommitIndexError(f"{call} returned {short_repr(new_commit)}")

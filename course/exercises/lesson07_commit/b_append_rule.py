@@ -14,6 +14,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from course.exercises.lesson07_commit.a_commit_rule import find_lost_commit, skip_setup
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import defer_logs, defer_violation
 from kvcore.lab.exercise import exercise
@@ -107,7 +108,7 @@ class MonitoredGroup:
         def checked_rule(
             log: Log, previous_index: int, previous_term: int, entries: tuple[Entry, ...]
         ) -> int | None:
-            actual = self._rule(log, previous_index, previous_term, entries)
+            actual: int | None = from_numpy(self._rule(log, previous_index, previous_term, entries))
             commit = self.group.state(name).commit
             mistake = find_mistake(actual, log, (previous_index, previous_term, entries), commit)
             if mistake is not None and self.mistake is None:
@@ -332,7 +333,10 @@ def _check_batches(rule: Rule, seed: int) -> Verdict | None:
         entries = leader_log.entries[previous : rng.randint(previous, leader_log.last_index)]
         message = previous, leader_log.term(previous), entries
         mistake = find_mistake(
-            rule(follower_log, *message), follower_log, message, rng.randint(0, len(shared))
+            from_numpy(rule(follower_log, *message)),
+            follower_log,
+            message,
+            rng.randint(0, len(shared)),
         )
         if mistake is not None:
             observed = (
@@ -353,7 +357,7 @@ def _model_check(rule: Rule, seed: int) -> Verdict | int:
     def checked_rule(
         log: Log, previous_index: int, previous_term: int, entries: tuple[Entry, ...]
     ) -> int | None:
-        actual = rule(log, previous_index, previous_term, entries)
+        actual: int | None = from_numpy(rule(log, previous_index, previous_term, entries))
         mistake = find_mistake(actual, log, (previous_index, previous_term, entries), 0)
         if mistake is not None:
             call_text = f"a server, with {describe_call(log, previous_index, entries)}"

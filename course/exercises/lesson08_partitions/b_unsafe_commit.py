@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from course.exercises.lesson08_partitions.scenarios import Rule, try_rule
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import DeferredDiagram
 from kvcore.lab.exercise import exercise
@@ -108,7 +109,7 @@ def _check_fixed_inputs(rule: Rule) -> Verdict | None:
     required = "7: the leader's last index, without waiting for followers"
     for others in ((3, 3, 3, 3), (7, 3, 3, 3), (7, 7, 3, 3)):
         matches = (*others[:2], 7, *others[2:])
-        actual = rule(matches, _LOG, _TERM, _COMMIT)
+        actual = from_numpy(rule(matches, _LOG, _TERM, _COMMIT))
         if type(actual) is int and actual == _LOG.last_index:
             if others == (3, 3, 3, 3):
                 return None

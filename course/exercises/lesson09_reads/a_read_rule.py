@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from course.exercises.lesson09_reads.deposed_leader import NO_ANSWER, ReadRule, try_rule
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import defer_logs
 from kvcore.lab.exercise import exercise
@@ -44,7 +45,7 @@ _ONLY_LEADER_CONFIRMED = (9, 0, 0), 9, True
 )
 def check(rule: ReadRule, seeds: Iterable[int]) -> Verdict:
     """Check the rule in a deposed leader for each seed, then run the scripted schedules."""
-    actual: object = rule(*_ALL_CONFIRMED)
+    actual: object = from_numpy(rule(*_ALL_CONFIRMED))
     if not isinstance(actual, bool):
         return not_yet(
             f"may_serve_read((1, 1, 1), 1, True) returned {short_repr(actual)}",

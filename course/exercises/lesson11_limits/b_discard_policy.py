@@ -20,6 +20,7 @@ from course.exercises.lesson11_limits.limit_model import (
     predict_outcome,
     size_of,
 )
+from kvcore.custom_code import from_numpy
 from kvcore.jetstream.commands import Publish
 from kvcore.jetstream.stream.config import from_document
 from kvcore.jetstream.stream.config_rules import normalize_config
@@ -158,7 +159,7 @@ def check(admit: Any, seeds: Iterable[int]) -> Verdict:
         answers = []
         for case in cases:
             state = list(case.state)
-            answer = admit(case.write, state, dict(case.cfg))
+            answer = from_numpy(admit(case.write, state, dict(case.cfg)))
             if state != list(case.state):
                 return _report_mismatch(case, answer, seed, "mutates_input")
             if not _has_valid_type(answer):

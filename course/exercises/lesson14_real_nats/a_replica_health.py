@@ -11,6 +11,7 @@ from typing import Any
 
 from nats.js.api import StreamInfo
 
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -41,7 +42,7 @@ from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 def check(replica_health: Any, _seeds: Iterable[int]) -> Verdict:
     """Test `replica_health` against every recorded STREAM.INFO reply."""
     recorded = load_replies()
-    actual = {case: replica_health(reply.encode()) for case, reply in recorded.items()}
+    actual = {case: from_numpy(replica_health(reply.encode())) for case, reply in recorded.items()}
     expected = {case: _compute_expected(json.loads(reply)) for case, reply in recorded.items()}
     wrong = [case for case in recorded if actual[case] != expected[case]]
     if not wrong:

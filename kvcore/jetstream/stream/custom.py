@@ -28,7 +28,7 @@ same command fail in the same way.
 from collections.abc import Callable
 from typing import Protocol, TypeAlias
 
-from kvcore.custom_code import CustomCodeError, custom_code
+from kvcore.custom_code import CustomCodeError, custom_code, from_numpy
 from kvcore.jetstream import errors
 from kvcore.jetstream.commands import DeleteMessage, Publish, Purge, UpdateConfig
 from kvcore.jetstream.stream import publish_headers
@@ -91,7 +91,9 @@ class CustomStream(Stream):
         is_delete = block is not None and header_blocks.find(block, b"KV-Operation") is not None
         key = subject.removeprefix(self._prefix)
         with custom_code(WrongRevision):
-            revision = self._custom_store.put(key, None if is_delete else payload, expected)
+            revision = from_numpy(
+                self._custom_store.put(key, None if is_delete else payload, expected)
+            )
         if type(revision) is not int:
             raise CustomCodeError(f"put({key!r}, …) returned {revision!r}, not a revision")
         return revision
@@ -122,7 +124,7 @@ class CustomStream(Stream):
             return super().last_message(subject)
         key = subject.removeprefix(self._prefix)
         with custom_code():
-            entry = self._custom_store.get(key)
+            entry = from_numpy(self._custom_store.get(key))
         match entry:
             case None:
                 return None
