@@ -15,6 +15,7 @@ from course.exercises.lesson12_testing.registers import (
     parse_history,
     random_history,
 )
+from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
@@ -130,7 +131,7 @@ def _compare_with_oracle(
     hint: str,
 ) -> Verdict | None:
     """Return a failing verdict if the answer disagrees with kvcore's checker."""
-    actual, expected = check_register(list(operations)), is_linearizable(operations)
+    actual, expected = from_numpy(check_register(list(operations))), is_linearizable(operations)
     lines = format_history(operations)
     if not isinstance(actual, bool):
         return not_yet(
