@@ -64,7 +64,7 @@ from typing import NamedTuple, Protocol, TypeAlias
 
 from msgspec.structs import replace
 
-from kvcore.custom_code import CustomCodeError, custom_code
+from kvcore.custom_code import CustomCodeError, custom_code, from_numpy
 from kvcore.limits import Nanos
 from kvcore.raft.core import Raft, mark_durable, next_ready
 from kvcore.raft.entry import Entry, EntryKind, HardState, Members
@@ -175,7 +175,7 @@ def new_entry(index: int, term: int, command: bytes) -> Entry:
 def _check_fields(message: Message) -> None:
     """Raise `CustomCodeError` if a message has an invalid field, such as a negative index."""
     for name in message.__struct_fields__:
-        value, is_wrong = getattr(message, name), False
+        value, is_wrong = from_numpy(getattr(message, name)), False
         if name == "entries":
             is_wrong = not isinstance(value, tuple) or any(type(e) is not Entry for e in value)
         elif name == "sender":
@@ -187,10 +187,12 @@ def _check_fields(message: Message) -> None:
             raise CustomCodeError(f"invalid {kind} message: `{name}` is {value!r}")
 
 
-def _coerce_flags(message: Message) -> Message:
-    """Convert flags to bool: `a and b` may yield 0 or "", which the receiver would reject."""
-    names = (name for name in message.__struct_fields__ if name.startswith("is_"))
-    return replace(message, **{name: bool(getattr(message, name)) for name in names})
+def _coerce_fields(message: Message) -> Message:
+    """Convert truthy flags and NumPy integers to the bool and int that the wire format needs."""
+    fields = message.__struct_fields__
+    flags = {name: bool(getattr(message, name)) for name in fields if name.startswith("is_")}
+    numbers = {name: int(getattr(message, name)) for name in fields if name in _INT_FIELDS}
+    return replace(message, **flags, **numbers)
 
 
 class CustomRaft(Raft):
@@ -269,7 +271,7 @@ class CustomRaft(Raft):
         if self._consensus is None:
             raise NotLeader
         with custom_code(NotLeader):
-            index = self._consensus.propose(data)
+            index = from_numpy(self._consensus.propose(data))
         if not isinstance(index, int) or index <= self._member.state.log.last_index:
             text = f"propose() returned {index!r}, not the index of the new entry"
             raise CustomCodeError(f"{text}; a non-leader must raise NotLeader(leader)")
@@ -323,7 +325,7 @@ class CustomRaft(Raft):
             self._write(tuple(output.entries))
         for addressed in output.messages:
             self._send(addressed)
-        self._commit(output.commit)
+        self._commit(from_numpy(output.commit))
         self._update_role(leader)
 
     def _send(self, addressed: tuple[str, Message]) -> None:
@@ -333,7 +335,7 @@ class CustomRaft(Raft):
                 _check_fields(message)
                 if message.sender != self._member.state.server:
                     raise CustomCodeError(f"`sender` is {message.sender!r}, not this server's name")
-                self._member.outbox_after_sync.append((to, _coerce_flags(message)))
+                self._member.outbox_after_sync.append((to, _coerce_fields(message)))
             case _:
                 text = f"`messages` has {addressed!r}, not (another server, message)"
                 raise CustomCodeError(text)
