@@ -249,7 +249,7 @@ class CustomRaft(Raft):
         if self._consensus is None:
             return None
         with custom_code(NotLeader):
-            deadline: object = self._consensus.deadline()
+            deadline: object = from_numpy(self._consensus.deadline())
         if not isinstance(deadline, int | float) or not isfinite(deadline):
             raise CustomCodeError(f"deadline() returned {deadline!r}, not a time in nanoseconds")
         return ceil(deadline)  # Rounding down would call `on_timer` before it is due.
