@@ -63,6 +63,6 @@ def describe_read_check(sender: str, to: str, fields: Mapping[str, Field]) -> tu
     if fields["rpc"] == "AppendEntries":
         return (
             "still leader?",
-            f"{sender} asks {to} to confirm its leadership before it serves a read",
+            f"{sender} asks {to} to confirm its leadership",  # for a read, or after a reconnect
         )
     return "yes", f"{sender} replies to {to}: you are still the leader"
