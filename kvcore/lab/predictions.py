@@ -21,7 +21,7 @@ from kvcore.viz.figure import has_widgets
 
 NO_PREDICTION = "no prediction"
 UNEXPLAINED = "  the text   explains another outcome: {}. Does this cell use the lesson's seed,"
-UNEXPLAINED_END = "             and did the cells before it run once each, in order?"
+UNEXPLAINED_END = "             and did the setup and this section's cells run once each, in order?"
 
 
 class ExpectedOutcome(FrozenStruct):
@@ -97,9 +97,9 @@ def outcome(prediction_id: str, *measured: object) -> None:
     print_message(f"  happened   {happened}{ending and f'  ({ending})'}")
     if latest != happened:
         print_message(
-            f"  this time  {latest}. The cell's first run changed the cluster; the lesson's first"
+            f"  this time  {latest}. The cell's first run changed the cluster; the lesson's setup"
         )
-        print_message("             cell opens a new one.")
+        print_message("             opens a new one.")
     if expected and happened != expected.text:
         print_message(UNEXPLAINED.format(expected.text))
         print_message(UNEXPLAINED_END)

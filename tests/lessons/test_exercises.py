@@ -33,6 +33,16 @@ def test_an_untouched_stub_is_not_attempted(lesson):
 
 
 @each_lesson
+def test_dict_stub_has_the_keys_of_its_solution(lesson):
+    stubs = grading.stubs_of(lesson)
+    for task in grading.exercises(number(lesson)):
+        solutions = right_answers(task.id)[0].ordered(task.names)
+        for stub, solution in zip(stubs[task.id], solutions, strict=True):
+            if isinstance(stub, dict):
+                assert stub.keys() == solution.keys(), task.id
+
+
+@each_lesson
 def test_first_solution_passes(lesson):
     grades = grading.grade_right(number(lesson), seeds=[1], limit=1)
     assert [grade.id for grade in grades] == [task.id for task in grading.exercises(number(lesson))]
