@@ -2,7 +2,7 @@
 
 A call reads virtual time only if user code makes it while a virtual loop runs on its thread.
 Libraries, other threads and kvcore's own time limits keep the real clock. `time.time` and
-`time.process_time` are unchanged.
+`time.process_time` are unchanged. A busy wait on virtual time raises `SimulationStalled`.
 """
 
 import sys
@@ -13,10 +13,12 @@ from functools import cache, update_wrapper
 from types import BuiltinFunctionType, ModuleType
 from typing import Any
 
-from kvcore.limits import SECOND_NS
+from kvcore.limits import SECOND_NS, Nanos
 from kvcore.sim.coroutine_stack import is_library_file
+from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.loop import get_virtual_loop
 
+_MAX_READS_PER_INSTANT = 100_000
 # Packages can live outside this environment, and timeit reads the clock from generated code.
 _REAL_TIME_MARKERS = ("site-packages", "dist-packages", "<timeit-src>", "<magic-timeit>")
 
@@ -33,12 +35,25 @@ class _UserClock:
         update_wrapper(self, real)
         self._real = real
         self._returns_ns = real.__name__.endswith("_ns")
+        self._instant: Nanos = 0
+        self._reads = 0
 
     def __call__(self) -> float:
         loop = get_virtual_loop()
         if loop is None or not _is_user_file(sys._getframe(1).f_code.co_filename):  # noqa: SLF001
             return self._real()
+        self._detect_busy_wait(loop.elapsed)
         return loop.read_clock() if self._returns_ns else loop.read_clock() / SECOND_NS
+
+    def _detect_busy_wait(self, instant: Nanos) -> None:
+        self._reads = self._reads + 1 if instant == self._instant else 1
+        self._instant = instant
+        if self._reads > _MAX_READS_PER_INSTANT:
+            self._reads = 0
+            raise SimulationStalled(
+                f"time.{self._real.__name__}() is simulated and advances only during an await. "
+                "Wait with `await asyncio.sleep(…)`, or measure CPU time with time.process_time()."
+            )
 
 
 _REPLACEMENTS: dict[object, _UserClock] = {

@@ -338,7 +338,7 @@ def test_a_button_pressed_while_a_cell_runs_acts_after_it(simulation):
     )
     model = simulation.run("print(button.model_id)").stdout.strip()
     message = simulation.send(
-        "import time as t\nend = t.monotonic() + 0.5\nwhile t.monotonic() < end: pass"
+        "import time as t\nend = t.process_time() + 0.5\nwhile t.process_time() < end: pass"
     )
     press(simulation, model)
     simulation.collect(message)

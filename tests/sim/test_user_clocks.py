@@ -12,6 +12,7 @@ import pytest
 from kvcore.lab import sandbox
 from kvcore.sim import runner
 from kvcore.sim.cpu_time import Moment
+from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.loop import VirtualLoop
 from kvcore.sim.user_clocks import patch_user_clocks
 
@@ -69,3 +70,13 @@ def test_check_patches_the_globals_of_an_answer(loop):
     answer = namespace["answer"]
     result = sandbox.run(lambda: runner.run(loop, measure_sleep(answer)), answer)
     assert result.value == pytest.approx(10)
+
+
+def test_busy_wait_raises_instead_of_hanging(loop):
+    async def spin():
+        deadline = time.monotonic() + 1
+        while time.monotonic() < deadline:
+            pass
+
+    with patch_user_clocks(), pytest.raises(SimulationStalled):
+        runner.run(loop, spin())
