@@ -84,6 +84,7 @@ class Shell(ClusterScope):
         ipython.set_custom_exc((asyncio.CancelledError, NatsError), self._show_reason)
         self._patches.enter_context(patch_user_clocks([ipython.user_ns]))
         StoppedCells(ipython)
+        _queue_widget_messages(ipython)
 
     def enter(self, cluster: Simulation | RealServers) -> None:
         """Make a cluster current for the statements that follow."""
@@ -183,6 +184,17 @@ class Shell(ClusterScope):
                 if self._ipython is None:
                     raise
                 self._ipython.showtraceback()
+
+
+def _queue_widget_messages(ipython: Any) -> None:
+    """Make a widget's message wait for the running cell, as it does in ipykernel 6.
+
+    ipykernel 7.4 handles it concurrently if the cells' lock reports that it is held. It then never
+    reports the message as complete, and may attribute the next cell's completion to the previous
+    one. Either leaves JupyterLab waiting forever.
+    """
+    if lock := getattr(getattr(ipython, "kernel", None), "_main_asyncio_lock", None):
+        lock.locked = lambda: False
 
 
 def running_ipython() -> Any:

@@ -481,3 +481,22 @@ def test_sim_only_cell_is_skipped_while_real_cluster_is_current(kernel):
     kernel.run("third = Cluster.processes(1)")
     kernel.run("third.close()")
     assert kernel.run(waits).stdout == "waits\n"
+
+
+def test_cells_and_widget_messages_all_complete_during_run_all(kernel):
+    comm_id = kernel.run("import ipywidgets; print(ipywidgets.Button().model_id)").stdout.strip()
+    click = {"comm_id": comm_id, "data": {"method": "custom", "content": {"event": "click"}}}
+    sent, completed = [], []
+    for yields in range(20):
+        sent.append(kernel.send(f"for _ in range({yields % 5}): await asyncio.sleep(0)"))
+        message = kernel.client.session.msg("comm_msg", click)
+        kernel.client.shell_channel.send(message)
+        sent.append(message["msg_id"])
+    sent.append(kernel.send("pass"))
+    while sent[-1] not in completed:
+        message = kernel.client.get_iopub_msg(timeout=HANG_S)
+        if message["content"].get("execution_state") == "idle":
+            completed.append(message["parent_header"]["msg_id"])
+    for _ in sent[::2]:
+        kernel.client.get_shell_msg(timeout=HANG_S)
+    assert [sent.index(each) for each in completed] == list(range(len(sent)))
