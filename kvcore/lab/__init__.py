@@ -7,9 +7,9 @@ Example:
 import sys
 
 from kvcore.cluster import Cluster, NotSupportedError, run
+from kvcore.cluster.cell_progress import CELL_PROGRESS
 from kvcore.cluster.notebook import SHELL, running_ipython
-from kvcore.lab.cell_progress import CELL_PROGRESS
-from kvcore.lab.client_calls import describe, record, wire_diagram
+from kvcore.lab.client_calls import record, wire_diagram
 from kvcore.lab.cluster_diagrams import bucket_log, group_servers, server_cards
 from kvcore.lab.cluster_player.player import player
 from kvcore.lab.exercise import check, hint, reveal, show_trace, use
@@ -30,6 +30,7 @@ from kvcore.lab.source import show_source
 from kvcore.lab.stored_outputs import use_stored_outputs
 from kvcore.lab.sweeps import sweep
 from kvcore.lab.work_archive import pack_work, unpack_work
+from kvcore.playback.call_text import describe
 from kvcore.viz.disklayers import disk_layers
 from kvcore.viz.figure import show, show_widget
 from kvcore.viz.logstrip import log_strip

@@ -1,9 +1,4 @@
-"""Record client traffic and describe it as key-value calls, such as "reads hits: 5, revision 7".
-
-`record` captures the traffic, `describe` turns each recorded `Exchange` into a `CallDescription`,
-and `wire_diagram` draws the calls over time. A request that does not address a single key is
-described by its subject.
-"""
+"""Record the calls of clients, and draw them over time."""
 
 from msgspec.structs import replace
 from nats.aio.client import Client
@@ -11,73 +6,11 @@ from nats.aio.client import Client
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.client_trace import ClientExchangeRecorder
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.frames import decode_text
 from kvcore.limits import MILLISECOND_NS, Nanos
+from kvcore.playback.call_text import describe
 from kvcore.sim.exchange_recorder import Exchange, ExchangeRecorder
-from kvcore.sim.kv_protocol import KEY_NOT_FOUND, KeyReply, KeyRequest, parse_reply, parse_request
-from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
-from kvcore.viz.spacetime import Band, CallOutcome, TimelineCall, call_diagram
-
-
-class CallDescription(FrozenStruct):
-    """A request and its reply as text, with a short `label` for diagrams."""
-
-    client: str
-    request: str  # "reads hits"
-    answer: str  # "5, revision 7"
-    label: str  # "get → 5"
-    outcome: CallOutcome
-
-    @property
-    def text(self) -> str:
-        """A one-line summary, such as "A reads hits: 5, revision 7"."""
-        return f"{self.client} {self.request}: {self.answer}"
-
-
-def describe(exchange: Exchange) -> CallDescription:
-    """Describe a recorded request and its reply as text.
-
-    Example:
-        >>> wire = record(cluster, A=nc)
-        >>> await kv.put("hits", b"5")
-        >>> print(describe(wire.exchanges[0]).text)
-    """
-    request = parse_request(exchange.subject, exchange.headers, exchange.payload)
-    text, label = _describe_request(request) if request else (f"asks {exchange.subject}", "ask")
-    if exchange.received is None:
-        return CallDescription(exchange.client, text, "no reply", f"{label} ?", "unknown")
-    reply = parse_reply(exchange.answer_headers, exchange.answer)
-    answer, result = _describe_reply(reply)
-    return CallDescription(exchange.client, text, answer, f"{label} {result}", reply.outcome)
-
-
-def _describe_request(request: KeyRequest) -> tuple[str, str]:
-    op, key, expected = request.op, request.key, request.expected
-    if op == "get":
-        return f"reads {key}", op
-    if request.value is None:
-        text, label = f"{op}s {key}", op
-    else:
-        value = decode_text(request.value)
-        text = f"updates {key} to {value}" if op == "update" else f"{op}s {key}={value}"
-        label = f"{op} {value}"
-    if expected is None or op == "create":
-        return text, label
-    return f"{text} if it is still #{expected}", f"{label} if #{expected}"
-
-
-def _describe_reply(reply: KeyReply) -> tuple[str, str]:
-    if reply == KEY_NOT_FOUND:
-        return "no such key", "→ none"
-    if reply.outcome == "failed":
-        return f"rejected, {reply.error}", "✗ rejected"
-    if reply.value is not None:
-        value = "a tombstone" if reply.is_tombstone else decode_text(reply.value) or "nothing"
-        return f"{value}, revision {reply.revision}", f"→ {value.split(',')[0]}"
-    if reply.revision is None:
-        return "a reply", "→ a reply"
-    return f"stored as revision {reply.revision}", f"→ #{reply.revision}"
+from kvcore.viz.spacetime import Band, TimelineCall, call_diagram
 
 
 def record(cluster: BaseCluster, **clients: Client) -> ExchangeRecorder:

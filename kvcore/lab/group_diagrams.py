@@ -11,10 +11,11 @@ from msgspec.structs import replace
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.client_calls import describe, place_call
+from kvcore.lab.client_calls import place_call
 from kvcore.lab.cluster_diagrams import current_partition, group_name
 from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcore.node.node import Node
+from kvcore.playback.call_text import describe
 from kvcore.raft.state import Role
 from kvcore.sim.clock import to_seconds
 from kvcore.sim.exchange_recorder import Exchange, ExchangeRecorder

@@ -32,8 +32,8 @@ from types import FrameType, coroutine
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from kvcore import limits
+from kvcore.cluster.cell_progress import CELL_PROGRESS, report_progress
 from kvcore.lab import traceback_text
-from kvcore.lab.cell_progress import CELL_PROGRESS, report_progress
 from kvcore.lab.sampling import interrupt, sampled
 from kvcore.lab.traceback_text import find_source_files
 from kvcore.sim.cpu_time import Moment, limited_by_caller

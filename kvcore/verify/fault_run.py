@@ -71,6 +71,7 @@ from kvcore.verify.injected_bugs import Bug, inject_bug, no_bug
 from kvcore.verify.invariants import Invariants, InvariantViolated
 from kvcore.verify.linearizability import check_linearizability
 from kvcore.verify.service import ServiceObserver
+from kvcore.verify.shrinking import remove_unneeded
 
 _LEADER_SECONDS = 2.0
 _CONVERGENCE_SECONDS = 30.0
@@ -341,15 +342,12 @@ def _reduce_gc_frequency() -> Iterator[None]:
 def shrink(outcome: FaultRunResult) -> FaultRunResult:
     """Minimize a failing run by removing each fault that the failure doesn't need."""
     kinds = {violation.kind for violation in outcome.violations}
-    position = 0
-    while position < len(outcome.faults):
-        remaining_faults = [*outcome.faults[:position], *outcome.faults[position + 1 :]]
-        rerun = fault_run(outcome.seed, replace(outcome.config, schedule=remaining_faults))
-        if kinds & {violation.kind for violation in rerun.violations}:
-            outcome = rerun
-        else:
-            position += 1
-    return outcome
+
+    def rerun(faults: list[Fault]) -> FaultRunResult | None:
+        result = fault_run(outcome.seed, replace(outcome.config, schedule=faults))
+        return result if kinds & {violation.kind for violation in result.violations} else None
+
+    return remove_unneeded(list(outcome.faults), outcome, rerun, chunk_size=1)[1]
 
 
 async def _run(

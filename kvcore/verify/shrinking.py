@@ -8,7 +8,11 @@ Result = TypeVar("Result")
 
 
 def remove_unneeded(
-    items: list[Item], failure: Result, rerun: Callable[[list[Item]], Result | None]
+    items: list[Item],
+    failure: Result,
+    rerun: Callable[[list[Item]], Result | None],
+    *,
+    chunk_size: int | None = None,
 ) -> tuple[list[Item], Result]:
     """Try removing halves, quarters and finally single items, as long as the rest still fails.
 
@@ -16,11 +20,12 @@ def remove_unneeded(
         items: The failing input.
         failure: The result for that input.
         rerun: Returns the failure for a shorter input, or None if it passes.
+        chunk_size: The number of items to try removing at first; by default, all of them.
 
     Returns:
         The remaining items and their failure.
     """
-    size = len(items)
+    size = chunk_size or len(items)
     while size:
         start = 0
         while start < len(items):

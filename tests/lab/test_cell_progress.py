@@ -5,7 +5,8 @@ from unittest.mock import Mock
 import nbformat
 import pytest
 
-from kvcore.lab import cell_progress, sandbox
+from kvcore.cluster import cell_progress
+from kvcore.lab import sandbox
 from kvcore.lab.long_cells import _CellTimer
 from tests.support.notebook import run, text
 
@@ -34,6 +35,6 @@ def test_only_slow_cells_show_a_bar_without_threads(monkeypatch, seconds):
 
 @pytest.mark.slow
 def test_batch_runs_have_no_bar():
-    code = "from kvcore.lab.cell_progress import CELL_PROGRESS\nprint(CELL_PROGRESS._bar)"
+    code = "from kvcore.cluster.cell_progress import CELL_PROGRESS\nprint(CELL_PROGRESS._bar)"
     notebook = nbformat.v4.new_notebook(cells=[nbformat.v4.new_code_cell(code) for _ in range(2)])
     assert [text(cell) for cell in run(notebook).cells] == ["None\n"] * 2

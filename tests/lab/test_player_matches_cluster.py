@@ -5,7 +5,7 @@ from collections import deque
 import pytest
 
 from kvcore import limits
-from kvcore.lab.cluster_player.state import apply
+from kvcore.playback.state import apply
 from kvcore.sim.nemesis import OPERATIONAL_FAULTS
 from tests.support.observed_run import GROUP, label_write, observe_run
 

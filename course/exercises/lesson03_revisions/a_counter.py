@@ -29,10 +29,10 @@ from course.exercises.lesson03_revisions.interleavings import (
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import defer_interleaving
-from kvcore.lab.client_calls import describe
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.playback.call_text import describe
 from kvcore.sim.request_gate import get_transport
 
 CONTENDING_CLIENTS = "ABCDEF"

@@ -19,11 +19,11 @@ from course.exercises.lesson03_revisions.interleavings import advance_to_write, 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import defer_interleaving
-from kvcore.lab.client_calls import describe
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
 from kvcore.lab.traceback_text import find_source_files, format_error_line
+from kvcore.playback.call_text import describe
 from kvcore.sim.exchange_recorder import ExchangeRecorder
 from kvcore.sim.interleavings import Interleavings
 from kvcore.sim.request_gate import RequestGate, interleave

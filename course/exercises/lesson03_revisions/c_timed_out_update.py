@@ -20,10 +20,10 @@ from nats.js.kv import KeyValue
 from kvcore.cluster import BaseCluster
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
-from kvcore.lab.client_calls import describe
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.playback.call_text import describe
 from kvcore.sim.exchange_recorder import ExchangeRecorder
 from kvcore.sim.request_gate import RequestGate, get_transport
 from kvcore.structs import FrozenStruct

@@ -17,9 +17,9 @@ from nats.js.errors import KeyWrongLastSequenceError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.client_calls import describe
 from kvcore.lab.feedback import short_repr
 from kvcore.lab.simulated_check import call_answer
+from kvcore.playback.call_text import describe
 from kvcore.sim.exchange_recorder import Exchange, ExchangeRecorder
 from kvcore.sim.interleavings import Interleavings
 from kvcore.sim.request_gate import Interleaving, RequestGate, interleave

@@ -7,8 +7,8 @@ calls.
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from kvcore.lab.client_calls import describe
 from kvcore.limits import MILLISECOND_NS
+from kvcore.playback.call_text import describe
 from kvcore.sim.exchange_recorder import ExchangeRecorder
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture, Table

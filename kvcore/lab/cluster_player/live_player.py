@@ -10,7 +10,7 @@ from weakref import WeakKeyDictionary
 from kvcore.cluster import NotSupportedError
 from kvcore.cluster.remote import RealCluster
 from kvcore.lab.cluster_player.live_reader import LiveReader
-from kvcore.lab.cluster_player.state import PlayerState, build_table
+from kvcore.playback.state import PlayerState, build_table
 from kvcore.viz.figure import Picture, has_widgets, show_html, show_widget
 from kvcore.viz.servercard import ServerState, state_cards
 

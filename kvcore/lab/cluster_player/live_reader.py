@@ -24,10 +24,10 @@ from kvcore.cluster.client_trace import TrafficListener
 from kvcore.cluster.observer import Bucket, MonitorReply, Observation, Observer, get_server_name
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.replicas import INTERNAL_CLIENT
-from kvcore.lab.client_calls import describe
-from kvcore.lab.cluster_player.message_text import GAVE_UP, describe_request, describe_timeout
-from kvcore.lab.cluster_player.recording import PlayerEvent
-from kvcore.lab.cluster_player.state import PlayerState
+from kvcore.playback.call_text import describe
+from kvcore.playback.message_text import GAVE_UP, describe_request, describe_timeout
+from kvcore.playback.recording import PlayerEvent
+from kvcore.playback.state import PlayerState
 from kvcore.sim.client_traffic import ClientTraffic
 from kvcore.sim.exchange_recorder import Exchange
 from kvcore.sim.views import META

@@ -20,7 +20,7 @@ from kvcore.lab.cluster_player.clicks import (
     put_or_get,
 )
 from kvcore.lab.cluster_player.live_reader import LiveReader
-from kvcore.lab.cluster_player.page import bundle_scripts, bundle_styles
+from kvcore.playback.page import bundle_scripts, bundle_styles
 
 
 class LiveWidget(anywidget.AnyWidget):  # type: ignore[misc]

@@ -10,12 +10,12 @@ from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.cluster_diagrams import group_name, server_cards
-from kvcore.lab.cluster_player.events import EventReader
 from kvcore.lab.cluster_player.live_player import LivePlayer
-from kvcore.lab.cluster_player.page import render_page
 from kvcore.lab.cluster_player.run_player import RunPlayer
-from kvcore.lab.cluster_player.state import build_table, state_after
 from kvcore.limits import Nanos
+from kvcore.playback.events import EventReader
+from kvcore.playback.page import render_page
+from kvcore.playback.state import build_table, state_after
 from kvcore.sim.views import META
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.viz.figure import has_widgets, show_html, show_widget

@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from kvcore.lab.cluster_player.events import EventReader
 from kvcore.lab.cluster_player.live_player import draw_cards
-from kvcore.lab.cluster_player.page import render_page
-from kvcore.lab.cluster_player.state import build_table, state_after
 from kvcore.limits import SECOND_NS
+from kvcore.playback.events import EventReader
+from kvcore.playback.page import render_page
+from kvcore.playback.state import build_table, state_after
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.viz.figure import has_widgets, show_html, show_widget
 

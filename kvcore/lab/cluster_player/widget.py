@@ -28,9 +28,9 @@ from kvcore.lab.cluster_player.clicks import (
     format_as_python,
     put_or_get,
 )
-from kvcore.lab.cluster_player.events import EventReader
-from kvcore.lab.cluster_player.page import bundle_scripts, bundle_styles
-from kvcore.lab.cluster_player.recording import Recording
+from kvcore.playback.events import EventReader
+from kvcore.playback.page import bundle_scripts, bundle_styles
+from kvcore.playback.recording import Recording
 from kvcore.sim import errors
 
 _REWOUND = "Another player has forked this run. Run this cell again to see the new run."

@@ -12,18 +12,18 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from kvcore.lab.client_calls import describe
-from kvcore.lab.cluster_player.bucket import CommittedBucket
-from kvcore.lab.cluster_player.message_text import (
+from kvcore.limits import PLAYED_RECORDS_COUNT, SECOND_NS, Nanos
+from kvcore.playback.bucket import CommittedBucket
+from kvcore.playback.call_text import describe
+from kvcore.playback.message_text import (
     GAVE_UP,
     describe_read_check,
     describe_request,
     describe_rpc,
     describe_timeout,
 )
-from kvcore.lab.cluster_player.recording import PlayerEvent, Recording, RecordingOffset
-from kvcore.lab.cluster_player.state import StatePatch, prune_state, state_after
-from kvcore.limits import PLAYED_RECORDS_COUNT, SECOND_NS, Nanos
+from kvcore.playback.recording import PlayerEvent, Recording, RecordingOffset
+from kvcore.playback.state import StatePatch, prune_state, state_after
 from kvcore.sim.client_traffic import ClientTraffic, WatchDelivery
 from kvcore.sim.exchange_recorder import Exchange
 from kvcore.sim.peer_messages import MessageReader

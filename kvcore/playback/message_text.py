@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from kvcore.lab.client_calls import describe
+from kvcore.playback.call_text import describe
 from kvcore.sim.exchange_recorder import Exchange
 from kvcore.trace import Field
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from kvcore.lab.cluster_player.state import PlayerState, StatePatch
+from kvcore.playback.state import PlayerState, StatePatch
 from kvcore.sim.views import META
 
 

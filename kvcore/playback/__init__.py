@@ -1,0 +1,15 @@
+"""The player's recordings and frontend, which need neither Jupyter nor widgets.
+
+events.py        converts the simulator's trace to player events
+call_text.py     describes client calls
+message_text.py  describes messages
+bucket.py        computes a bucket's values from applied entries
+recording.py     the events, heartbeats and timers of a run
+state.py         computes the cluster state from events
+page.py          bundles the scripts and builds a standalone HTML page
+playback.js      seeks through a recording
+picture.js       draws a state
+player.js        controls, event list and table
+live.js          sends commands to the kernel
+real_servers.js  the player without playback controls
+"""
