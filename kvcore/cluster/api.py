@@ -100,6 +100,8 @@ class Cluster(BaseCluster):
                 minutes, as in nats-server) or "never".
                 `election_timeout` is a (shortest, longest) pair in seconds, by default (0.3, 0.6).
                 `heartbeat` is the heartbeat interval in seconds, by default 0.05.
+                `like="nats"` replaces these defaults with nats-server's, and adds its stale direct
+                gets and memory-bucket behavior; see `docs/like-nats.md`.
                 `stall_seconds` is the CPU time that one statement may use, by default 60.
                 `consensus`, `store` and `log` take your own classes; see `Simulation`.
 

@@ -33,6 +33,7 @@ from kvcore.sim.clock import to_seconds, to_timestamp
 from kvcore.sim.cpu_time import is_limited_by_caller
 from kvcore.sim.errors import REWOUND_MESSAGE, WRONG_LOOP_MESSAGE, NotSupportedError
 from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.profiles import get_profile
 from kvcore.sim.simulation import Simulation
 from kvcore.sim.views import META, ReplicaView
 
@@ -92,7 +93,8 @@ class SimulatedCluster(BaseCluster):
                 f'sync must be "always", "interval" or "never", not {options["sync"]!r}.'
             )
         if election_timeout is not None or heartbeat is not None:
-            timers = _build_timers(election_timeout, heartbeat)
+            defaults = get_profile(options.get("like", "kvcore")).timers
+            timers = _build_timers(defaults, election_timeout, heartbeat)
             options["configure"] = partial(_apply_timers, timers, options.get("configure"))
         scope.check_can_open(is_simulated=True)
         simulation = Simulation(servers, seed, **options)
@@ -281,8 +283,9 @@ def _check_delay(seconds: float) -> float:
     return float(seconds)
 
 
-def _build_timers(election_timeout: object, heartbeat: float | None) -> RaftTimers:
-    timers = RaftTimers()
+def _build_timers(
+    timers: RaftTimers, election_timeout: object, heartbeat: float | None
+) -> RaftTimers:
     if heartbeat is not None:
         timers = replace(timers, heartbeat=round(heartbeat * limits.SECOND_NS))
     if election_timeout is not None:

@@ -44,11 +44,16 @@ class NkeyUser(FrozenStruct):
 
 
 class RaftTimers(FrozenStruct):
-    """The Raft heartbeat interval and election timeout range, in nanoseconds."""
+    """The Raft heartbeat interval and election timeout range, in nanoseconds.
+
+    With `campaigns_on_disconnect`, a follower whose link to the leader closes doesn't wait for its
+    election timeout.
+    """
 
     heartbeat: Nanos = limits.HEARTBEAT_NS
     election_min: Nanos = limits.ELECTION_MIN_NS
     election_max: Nanos = limits.ELECTION_MAX_NS
+    campaigns_on_disconnect: bool = True
 
 
 NATS_TIMERS = RaftTimers(
@@ -101,6 +106,7 @@ class NodeConfig(FrozenStruct):
     max_memory: int = -1  # bytes for memory streams; -1 is unlimited
     max_storage: int = -1  # bytes of file streams
     engines: tuple[str, ...] = ("file",)  # for file streams; the first is the default
+    balances_direct_gets: bool = False  # a random replica serves each one, as in nats-server
     tags: tuple[str, ...] = ()
     store_dir: str = ""  # for reports only, as are the next two
     http_host: str = ""

@@ -49,6 +49,7 @@ from kvcore.sim.message_trace import TraceRecords
 from kvcore.sim.nats_py_patch import PATCH
 from kvcore.sim.peer_links import Pair, PeerLinks
 from kvcore.sim.process import Factories
+from kvcore.sim.profiles import ProfileName, get_profile
 from kvcore.sim.views import (
     META,
     ReplicaView,
@@ -71,8 +72,7 @@ _ERRNO_BY_NAME = {"EIO": errno.EIO, "ENOSPC": errno.ENOSPC}
 _CLUSTER_NAME = "sim"
 _FIRST_PORT = 4222
 _SETTLE_SECONDS = 0.0005
-_ELECTION_SECONDS = 5.0  # time limit for a new cluster's first election
-_ELECTION_NS = round(_ELECTION_SECONDS * limits.SECOND_NS)
+_ELECTION_POLL_SECONDS = 0.05
 _ID_LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 
 
@@ -87,6 +87,9 @@ FACTORIES = Factories(make_node=Node, make_engines=_make_engines)
 class Simulation:
     """A simulated cluster. Servers start immediately or, with `autostart=False`, on `restart`.
 
+    `like="nats"` gives the servers nats-server's weaker guarantees and slower failover
+    (`docs/like-nats.md`). `sync` and `configure` override the settings that it selects.
+
     Your own classes can replace server components: `consensus` replaces Raft for replicated buckets
     (`kvcore/raft/custom.py`), `store` the key-value state machine
     (`kvcore/jetstream/stream/custom.py`), and `log` the write-ahead log
@@ -98,7 +101,8 @@ class Simulation:
         servers: int = 1,
         seed: int = 1,
         *,
-        sync: SyncPolicy = "always",
+        like: ProfileName = "kvcore",
+        sync: SyncPolicy | None = None,
         names: Sequence[str] = (),
         configure: Callable[[NodeConfig], NodeConfig] = lambda config: config,
         factories: Factories = FACTORIES,
@@ -107,13 +111,16 @@ class Simulation:
         log: MakeLog | None = None,
         autostart: bool = True,
     ) -> None:
+        self._profile = get_profile(like)
+        self.like = like
         self.seed = seed
         self.loop = VirtualLoop(seed)
         self.journal = Journal()
         self._settings: dict[str, Any] = {
             "servers": servers,
             "seed": seed,
-            "sync": sync,
+            "like": like,
+            "sync": sync or self._profile.sync,
             "names": names,
             "configure": configure,
             "factories": factories,
@@ -145,7 +152,7 @@ class Simulation:
         self.run(self.ready())
 
     def _make_hosts(self, names: tuple[str, ...]) -> dict[str, SimulatedHost]:
-        cluster = ClusterConfig(_CLUSTER_NAME, len(names), names) if len(names) > 1 else None
+        cluster = ClusterConfig(_CLUSTER_NAME, len(names), names, self._profile.timers)
         settings, hosts = self._settings, {}
         factories: Factories = settings["factories"]
         if settings["log"] is not None:
@@ -157,7 +164,8 @@ class Simulation:
                 server_id=_generate_server_id(Random(f"{seed}/id")),
                 host=name,
                 port=_FIRST_PORT + number,
-                cluster=cluster,
+                cluster=cluster if len(names) > 1 else None,
+                balances_direct_gets=self._profile.balances_direct_gets,
                 consensus=settings["consensus"],
                 store=settings["store"],
             )
@@ -203,17 +211,17 @@ class Simulation:
     async def ready(self) -> None:
         """Wait until all running servers have started and a new cluster has elected a leader.
 
-        Gives up after 5 virtual seconds, because an election may fail or a full disk may block a
-        server.
+        Gives up after 5 virtual seconds (27 with `like="nats"`), because an election may fail or a
+        full disk may block a server.
         """
-        deadline = self.elapsed + _ELECTION_NS
+        deadline = self.elapsed + self._profile.startup_timeout
         while self.elapsed < deadline and any(  # noqa: ASYNC110 - polls in virtual time
             host.state is HostState.UP and host.busy for host in self.hosts.values()
         ):
             await asyncio.sleep(_SETTLE_SECONDS)
         while not self._had_leader and self.elapsed < deadline:
             self._had_leader = not self._is_cluster or self.leader(META) != ""
-            await asyncio.sleep(0 if self._had_leader else _ELECTION_SECONDS / 100)
+            await asyncio.sleep(0 if self._had_leader else _ELECTION_POLL_SECONDS)
 
     @property
     def _is_cluster(self) -> bool:

@@ -330,7 +330,8 @@ class Group(Generic[C, O]):
     def peer_closed(self, peer: str) -> None:
         """Notify Raft that the link to a peer has closed."""
         self.wake()
-        self._raft.peer_closed(peer, self._context.clock.now)
+        if peer != self.leader or self._context.timers.campaigns_on_disconnect:
+            self._raft.peer_closed(peer, self._context.clock.now)
 
     def on_timer(self) -> None:
         """Run Raft's timers and close stalled snapshot transfers."""

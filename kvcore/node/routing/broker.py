@@ -274,13 +274,22 @@ class Broker:
     # Interface for other server components.
 
     def subscribe(
-        self, subject: str, handler: Handler, queue: str = "", *, is_local: bool = False
+        self,
+        subject: str,
+        handler: Handler,
+        queue: str = "",
+        *,
+        is_local: bool = False,
+        is_balanced: bool = False,
     ) -> InternalSubscription:
         """Subscribe a handler, which is called synchronously for each matching message.
 
-        With `is_local`, messages from peers are excluded.
+        With `is_local`, messages from peers are excluded. With `is_balanced`, the handler is not
+        preferred to its queue group's members on other servers.
         """
-        sub = InternalSubscription(subject, handler, queue, is_local=is_local)
+        sub = InternalSubscription(
+            subject, handler, queue, is_local=is_local, is_balanced=is_balanced
+        )
         self.router.add(sub)
         return sub
 

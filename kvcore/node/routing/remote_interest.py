@@ -259,6 +259,11 @@ class RemoteInterest:
             matches += [sub for sub in members if self._is_client(sub)]
         return matches
 
+    def count_queue_peers(self, subject: str, queue: str) -> int:
+        """Return how many connected peers subscribe to a subject in this queue group."""
+        members = chain(*self.interest.match(subject).queues)
+        return sum(sub.queue == queue and not sub.link.is_closed for sub in members)
+
     def has_interest(self, subject: str) -> bool:
         """Return whether any peer has a subscriber for this subject."""
         match = self.interest.match(subject)

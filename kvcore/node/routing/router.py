@@ -123,16 +123,23 @@ class InternalSubscription:
     With `is_local`, it is not announced to peers and receives no messages from them.
     """
 
-    __slots__ = ("handler", "is_closed", "is_local", "queue", "subject")
+    __slots__ = ("handler", "is_balanced", "is_closed", "is_local", "queue", "subject")
     is_server = True
 
     def __init__(
-        self, subject: str, handler: Handler, queue: str = "", *, is_local: bool = False
+        self,
+        subject: str,
+        handler: Handler,
+        queue: str = "",
+        *,
+        is_local: bool = False,
+        is_balanced: bool = False,
     ) -> None:
         self.subject = subject
         self.queue = queue
         self.handler = handler
         self.is_local = is_local
+        self.is_balanced = is_balanced
         self.is_closed = False
 
 
@@ -194,6 +201,8 @@ class Router:
         remote = self.remote
         served: list[str] = []
         for members in match.queues:
+            if self._should_leave_to_peer(members[0], to):
+                continue
             if self._deliver_to_queue(members, to, message, source, clients_only):
                 count += 1
                 if remote is not None:
@@ -327,6 +336,12 @@ class Router:
         session.pending_bytes += size
         if session.pending_bytes > limits.PENDING_OUTPUT_BYTES:
             self._on_slow_consumer(session)
+
+    def _should_leave_to_peer(self, sub: LocalSubscriber, to: str) -> bool:
+        """Draw whether a peer serves a balanced queue group. Each server is equally likely."""
+        if self.remote is None or not (isinstance(sub, InternalSubscription) and sub.is_balanced):
+            return False
+        return self._rng.randrange(1 + self.remote.count_queue_peers(to, sub.queue)) > 0
 
     def _deliver_to_queue(
         self,

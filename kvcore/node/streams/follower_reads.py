@@ -2,19 +2,24 @@
 
 By default only the leader serves reads, after confirming its leadership, so reads are linearizable.
 That costs a round trip, and a client partitioned from the majority can't read at all. With the
-metadata `kvcore.reads=any`, a bucket behaves as in nats-server: all replicas join one queue group
-and reply from local state, with unbounded staleness.
+metadata `kvcore.reads=any`, all replicas of a bucket join one queue group and reply from local
+state, with unbounded staleness. The client's own server replies if it has a replica.
+
+The server setting `balances_direct_gets` does this for every bucket, and picks a random replica for
+each get, as nats-server does. A client's reads can then go backward in time.
 
 A replica serves reads if it is a voter, has seen a leader at least once and has not lost its log.
 This excludes uninitialized replicas, but not ones that were partitioned later.
 """
 
+from functools import partial
 from typing import Protocol
 
 from kvcore.jetstream.actions import Action
 from kvcore.jetstream.api.direct_get import DirectGets
 from kvcore.jetstream.stream.config import StreamConfig
 from kvcore.jetstream.stream.stream import Stream
+from kvcore.node.config import NodeConfig
 from kvcore.node.consensus.group import AnyGroup
 from kvcore.node.routing.broker import Broker
 from kvcore.node.routing.router import InternalSubscription, Publication
@@ -23,9 +28,9 @@ READS = "kvcore.reads"
 ANY = "any"
 
 
-def may_be_stale(config: StreamConfig) -> bool:
+def may_be_stale(config: StreamConfig, server: NodeConfig) -> bool:
     """Return whether any replica, not only the leader, may serve a stream's direct gets."""
-    return config.metadata.get(READS) == ANY
+    return server.balances_direct_gets or config.metadata.get(READS) == ANY
 
 
 class ApiExecutor(Protocol):
@@ -45,14 +50,14 @@ class FollowerReads:
         self,
         group: AnyGroup,
         stream: Stream,
-        server_name: str,
+        server: NodeConfig,
         broker: Broker,
         direct: DirectGets,
         requests: ApiExecutor,
     ) -> None:
         self._group = group
         self._stream = stream
-        self._server_name = server_name
+        self._server = server
         self._broker = broker
         self._direct = direct
         self._requests = requests
@@ -69,15 +74,15 @@ class FollowerReads:
             return
         self.close()
         queue = f"_kvcore_direct_{stream.config.name}"
-        subscribe = self._broker.subscribe
+        subscribe = partial(self._broker.subscribe, is_balanced=self._server.balances_direct_gets)
         self._subscriptions = [subscribe(subject, self._on_read, queue) for subject in subjects]
 
     def _can_serve_reads(self, config: StreamConfig) -> bool:
-        if not may_be_stale(config):
+        if not may_be_stale(config, self._server):
             return False
         group = self._group
         self._has_seen_leader = self._has_seen_leader or group.leader != ""
-        is_voter = self._server_name in group.members.voters
+        is_voter = self._server.server_name in group.members.voters
         return is_voter and self._has_seen_leader and not group.raft.is_recovering
 
     def _on_read(self, message: Publication) -> None:

@@ -125,9 +125,7 @@ class StreamReplica:
         self._inherited_outcomes: list[Outcome] = []  # from earlier terms, not yet replied to
         self._subscriptions: list[InternalSubscription] = []
         self._consumer_subjects = ConsumerSubjects(self, clock, broker)
-        self._follower_reads = FollowerReads(
-            group, stream, config.server_name, broker, api.direct, requests
-        )
+        self._follower_reads = FollowerReads(group, stream, config, broker, api.direct, requests)
         self._deletions: dict[str, int] = {}  # log index of each pending consumer deletion
         self._resets: list[Delivery] = []  # sent to watchers once another server leads
         self._pull_rejections: list[Delivery] = []  # sent once the stream has a leader again
@@ -245,7 +243,7 @@ class StreamReplica:
         handlers: list[tuple[str, Handler]] = []
         handlers += [(subject, self._on_publish) for subject in self.stream.config.subjects]
         handlers += [(subject, on_request) for subject in self._api.stream_subscriptions(self.name)]
-        if not may_be_stale(self.stream.config):
+        if not may_be_stale(self.stream.config, self._config):
             handlers += [(subject, on_request) for subject in direct.subscriptions(self.stream)]
         handlers += [
             (subject, self._on_origin_direct_get)
