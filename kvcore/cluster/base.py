@@ -420,7 +420,8 @@ class BaseCluster(ABC):
         """Partition the network, so that servers in different groups cannot communicate.
 
         Each group is a list of server names; unlisted servers form one more group. A client reaches
-        every server unless a group lists its connection name (not supported on Docker).
+        every server unless a group lists its connection name (not supported on Docker). In the
+        simulator, such a client's data is delayed until the partition heals, as with TCP.
 
         Raises:
             ValueError: A name is unknown or appears twice.

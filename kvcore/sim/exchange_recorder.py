@@ -50,7 +50,11 @@ class ExchangeLog:
         self._unanswered: dict[str, Exchange] = {}  # by reply subject
 
     def add(self, request: Exchange, client: str, server: str) -> None:
-        """Record a request from `parse_requests`."""
+        """Record a request from `parse_requests`, or the arrival of its retransmission."""
+        first = self._unanswered.get(request.reply_to) if request.reply_to else None
+        if first is not None and first.arrived is None and first.sent == request.sent:
+            first.arrived = request.arrived
+            return
         request.client, request.server = client, server
         self.exchanges.append(request)
         self._unanswered[request.reply_to] = request
@@ -62,6 +66,8 @@ class ExchangeLog:
             if exchange := self._unanswered.pop(line[1].decode(), None):
                 exchange.answered, exchange.received = sent, arrived
                 exchange.answer_headers, exchange.answer = headers, payload
+                if arrived is None:  # it may be retransmitted
+                    self._unanswered[exchange.reply_to] = exchange
             else:
                 others.append((line, headers, payload))
         return others

@@ -61,6 +61,7 @@ class Network:
         self.partitioned: dict[tuple[str, str], None] = {}  # (client, host) pairs
         self._owners: dict[tuple[str, int], str] = {}
         self._open_transports: dict[Transport, None] = {}
+        self._closed_in_partition: list[Transport] = []  # their data can still arrive
         self._client_port = 50_000
         self.traffic = ClientTraffic()
 
@@ -120,22 +121,33 @@ class Network:
     def cut(self, partitioned: dict[tuple[str, str], None]) -> None:
         """Partition exactly these (client, host) pairs, and heal all others."""
         self.partitioned = partitioned
-        for transport in list(self._open_transports):
+        for transport in [*self._closed_in_partition, *self._open_transports]:
             is_partitioned = (transport.client, transport.server) in partitioned
             if is_partitioned and not transport.is_cut:
-                transport.silence()
+                transport.partition()
             elif transport.server and transport.is_cut and not is_partitioned:
-                transport.reset_after_partition()
+                transport.heal()
+        self._closed_in_partition = [end for end in self._closed_in_partition if end.is_cut]
+
+    def reset_partitioned(self) -> None:
+        """Reset the partitioned connections, so that their delayed data never arrives."""
+        while self._closed_in_partition:
+            self._closed_in_partition.pop().out.cut()
+        for transport in self._open_transports:
+            if transport.server and transport.is_cut:
+                transport.reset_both_ends()
 
     def register_client_name(self, transport: Transport, name: str) -> None:
         """Record the name from a client's CONNECT, and apply any partition that affects it."""
         transport.client = name
         if (name, transport.server) in self.partitioned:
-            transport.silence()
+            transport.partition()
 
     def forget(self, transport: Transport) -> None:
         """Stop tracking a closed transport."""
         self._open_transports.pop(transport, None)
+        if transport.server and transport.is_cut:
+            self._closed_in_partition.append(transport)
 
     def close(self) -> None:
         """Abort all open connections without waiting for delivery."""

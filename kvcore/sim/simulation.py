@@ -434,6 +434,8 @@ class Simulation:
         A group lists server names and client connection names. Unlisted servers form one more
         group, and unlisted clients can reach every server. This replaces any earlier partition,
         except the one-way partitions from `cut`.
+
+        As with TCP, a partitioned client's data is delayed, and arrives when the partition heals.
         """
         sides = [list(group) for group in groups]
         named = [name for side in sides for name in side]
@@ -467,6 +469,10 @@ class Simulation:
         self._partitioned, self._one_way_cuts = {}, {}
         self.note("heal")
         self._apply_partitions()
+
+    def reset_partitioned_clients(self) -> None:
+        """Reset the client connections that cross a partition, discarding their delayed data."""
+        self._network.reset_partitioned()
 
     def slow_links(self, name: str | None, seconds: float) -> None:
         """Add `seconds` of latency to a server's peer links, in both directions; 0 removes it."""

@@ -5,11 +5,12 @@ applies backpressure to the writer, lets the reader pause, delivers a close afte
 data, and discards in-flight data on a reset.
 
 A channel's `tap` is called with each chunk and its send and arrival times. Its `observer`, reserved
-for the simulation, also sees the chunks sent during a partition. A held channel queues chunks until
-`deliver_next` (`request_gate.py`).
+for the simulation, also sees a chunk as lost when a partition blocks it, and again if it arrives
+later. A held channel queues chunks until `deliver_next` (`request_gate.py`).
 
-During a partition (`silence`), data is lost without notifying either end. When the partition heals,
-both ends get a reset.
+A partition delays data without notifying either end. When it heals, the data is retransmitted, even
+if the sender has closed the connection by then. Only keep-alives detect a long partition. A reset
+is a separate fault (`reset_both_ends`).
 
 `network.py` manages listeners, and `peer_links.py` connects servers.
 """
@@ -79,6 +80,7 @@ class Channel:
         self._network = network
         self._deliver = deliver  # called with None for a close
         self._chunks: deque[tuple[Nanos, Nanos, bytes | None]] = deque()  # sent, due, bytes
+        self._blocked: list[tuple[Nanos, bytes | None]] | None = None  # None unless partitioned
         self._timer: asyncio.TimerHandle | None = None
         self._last_due: Nanos = 0
         self.held = False  # the reader has paused, or a gate is holding the chunks
@@ -95,10 +97,16 @@ class Channel:
         if self.silent:
             self.observer(now, None, data or b"")
             return
-        due = max(self._last_due, now + self._network.delay())
-        self._last_due = due
-        self._chunks.append((now, due, data))
         self.in_flight += len(data or b"")
+        self._transmit(now, data)
+
+    def _transmit(self, sent: Nanos, data: bytes | None) -> None:
+        if self._blocked is not None:
+            self._blocked.append((sent, data))
+            self.observer(sent, None, data or b"")
+            return
+        self._last_due = max(self._last_due, self._network.clock.now + self._network.delay())
+        self._chunks.append((sent, self._last_due, data))
         self._schedule_delivery()
         if self.held:
             self.on_held()
@@ -118,6 +126,20 @@ class Channel:
         self.held = held
         self._schedule_delivery()
 
+    def block(self) -> None:
+        """Keep all in-flight and future data in the sender's buffer until `retransmit`."""
+        self._blocked = self._blocked or []
+        while self._chunks:
+            sent, _, data = self._chunks.popleft()
+            self.tap(sent, None, data or b"")
+            self._transmit(sent, data)
+
+    def retransmit(self) -> None:
+        """Undo `block`, and send the buffered data."""
+        blocked, self._blocked = self._blocked, None
+        for sent, data in blocked or ():
+            self._transmit(sent, data)
+
     def cut(self) -> None:
         """Drop all in-flight and future data."""
         self.silent = True
@@ -125,6 +147,7 @@ class Channel:
             self.tap(sent, None, data or b"")
             self.observer(sent, None, data or b"")
         self._chunks.clear()
+        self._blocked = None
         self.in_flight = 0
 
     def _schedule_delivery(self) -> None:
@@ -164,6 +187,7 @@ class Transport(asyncio.Transport):
         self._lost = False
         self._full = False
         self._is_named = False
+        self._is_reset_blocked = False  # the peer gets a reset when the partition heals
         self.server = ""  # at the client's end: the host that it connected to
         self.client = ""  # at the client's end: its name in CONNECT
         self.is_cut = False  # a partition separates the two ends
@@ -206,7 +230,9 @@ class Transport(asyncio.Transport):
         self._closing = True
         self.into.cut()
         self._network.clock.call_soon(self._notify_connection_lost, None)
-        if not self.is_cut:
+        if self.is_cut:
+            self._is_reset_blocked = True
+        else:
             self.other.reset_later()
 
     def is_closing(self) -> bool:
@@ -301,16 +327,24 @@ class Transport(asyncio.Transport):
 
     def power_on(self) -> None:
         """Respond to further data with a reset, because the host has power again."""
-        self.into.silent = self.is_cut
+        self.into.silent = self._is_reset_blocked = self.is_cut
 
-    def silence(self) -> None:
-        """Partition the connection: drop all data without notifying either end."""
+    def partition(self) -> None:
+        """Delay the data in both directions until `heal`, without notifying either end."""
         self.is_cut = self.other.is_cut = True
-        self.into.cut()
-        self.out.cut()
+        self.into.block()
+        self.out.block()
 
-    def reset_after_partition(self) -> None:
-        """Reset both ends when a partition heals, because data has been lost."""
+    def heal(self) -> None:
+        """End a partition, and deliver the data or the reset that it has delayed."""
+        self.is_cut = self.other.is_cut = False
+        if self._is_reset_blocked or self.other._is_reset_blocked:  # noqa: SLF001 - same class
+            self.reset_both_ends()
+        self.out.retransmit()
+        self.into.retransmit()
+
+    def reset_both_ends(self) -> None:
+        """Discard all undelivered data and reset the connection, as a firewall or proxy can."""
         for end in (self, self.other):
             end.is_cut = False
             end.reset_later()

@@ -250,7 +250,7 @@ def test_clients_stay_connected_in_a_partition_unless_they_are_named():
             simulation.heal()
             await asyncio.sleep(3)
             await ann.flush(timeout=1)
-            assert (ann.stats["reconnects"], bob.stats["reconnects"]) == (1, 0)
+            assert (ann.stats["reconnects"], bob.stats["reconnects"]) == (0, 0)
 
         simulation.run(main())
 

@@ -28,6 +28,7 @@ from nats.js.kv import KeyValue
 
 from course.exercises.lesson08_partitions.scenarios import entries_of
 from kvcore.cluster import BaseCluster
+from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import Run, begin_at, fleet_view
 
@@ -276,8 +277,10 @@ class Fleet:
             self.faults[description] = since, self.clock()
 
     async def heal(self) -> None:
-        """Heal the partition and resume health reports."""
+        """Heal the partition, reset the connections that crossed it, and resume health reports."""
         self._partitioned_zone = ""
+        if isinstance(self.cluster, SimulatedCluster):
+            self.cluster.simulation.reset_partitioned_clients()
         await self.cluster.heal()
 
     async def list_releases(self) -> list[tuple[float, str]]:
