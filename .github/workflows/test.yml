@@ -45,7 +45,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.12"
+          python-version: "3.13"   # the minimum for nats-core
       - uses: actions/setup-go@v5
         with:
           go-version: ">=1.25"
@@ -57,4 +57,4 @@ jobs:
       - name: Run the tests, and fail if a tool is missing
         run: make test-all PART=${{ matrix.part }}
         env:
-          KVCORE_REQUIRE: go,browser,strace,node,rocksdb,docker
+          KVCORE_REQUIRE: go,browser,strace,node,rocksdb,docker,newer-python

@@ -110,8 +110,9 @@ class ClientPatch:
         if self._reference_count == 1:
             for (module, name), replacement in PATCHED_NAMES.items():
                 patched_module = importlib.import_module(module)
-                self._originals[module, name] = getattr(patched_module, name)
-                setattr(patched_module, name, replacement)
+                if hasattr(patched_module, name):  # imports differ between nats-py versions
+                    self._originals[module, name] = getattr(patched_module, name)
+                    setattr(patched_module, name, replacement)
 
     def remove(self) -> None:
         """Release the patch when a simulation closes. The last release restores nats-py."""

@@ -1,7 +1,7 @@
 """Exercise the newer Python clients: nats-core, nats-jetstream and nats-key-value.
 
-This runs in a separate interpreter, because they require Python 3.13 and conflict with nats-py. It
-prints one line per step, so that the results of two servers can be compared as text.
+This runs in a separate interpreter, because they require Python 3.13. It prints one line per step,
+so that the results of two servers can be compared as text.
 """
 
 import asyncio

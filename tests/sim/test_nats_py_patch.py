@@ -92,6 +92,12 @@ def test_patches_are_removed_when_last_simulation_closes():
         assert getattr(importlib.import_module(key[0]), key[1]) is original
 
 
+def test_skips_name_that_this_nats_py_version_lacks(monkeypatch):
+    monkeypatch.delattr("nats.js.client.token_hex")
+    Simulation(seed=1).close()
+    assert not hasattr(importlib.import_module("nats.js.client"), "token_hex")
+
+
 def test_patched_client_uses_virtual_clock_and_seeded_rng():
     simulation = Simulation(seed=1)
     client = importlib.import_module("nats.aio.client")

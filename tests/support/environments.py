@@ -1,0 +1,62 @@
+"""Create virtual environments for tests that need other packages or a newer Python."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.require import skip_or_fail
+from tests.support.wait import HANG_S
+
+ROOT = Path(__file__).resolve().parents[2]
+NEWER_CLIENTS = ("nats-core[nkeys]==0.2.0", "nats-jetstream==0.3.0", "nats-key-value==0.1.0")
+INSTALL_TIMEOUT_S = 1200
+
+
+def find_newer_python() -> str:
+    """Return Python 3.13 or later: this interpreter, one on PATH, or one from pyenv."""
+    candidates = [sys.executable]
+    candidates += filter(None, (shutil.which(f"python3.{minor}") for minor in (13, 14, 15)))
+    candidates += map(str, sorted(Path.home().glob(".pyenv/versions/3.1[3-9]*/bin/python")))
+    python = next(filter(_is_new_enough, candidates), "")
+    if not python:
+        skip_or_fail("newer-python", "needs newer-python: no Python 3.13 or later")
+    return python
+
+
+def _is_new_enough(python: str) -> bool:
+    code = "import sys; sys.exit(sys.version_info < (3, 13))"
+    return subprocess.run([python, "-c", code], capture_output=True, check=False).returncode == 0
+
+
+class VirtualEnvironment:
+    """A new environment that has only `packages` and their dependencies. "." is this checkout."""
+
+    def __init__(self, folder: Path, *packages: str, python: str = sys.executable) -> None:
+        self.python = folder / "bin" / "python"
+        create = [python, "-m", "venv", folder]
+        install = [self.python, "-m", "pip", "install", "-q", "--no-compile", *packages]
+        if uv := shutil.which("uv"):
+            create = [uv, "venv", "-q", "--python", python, folder]
+            install = [uv, "pip", "install", "-q", "--python", self.python, *packages]
+        for command in (create, install):
+            subprocess.run(command, cwd=ROOT, timeout=INSTALL_TIMEOUT_S, check=True)
+
+    def run(self, command: str, *, cwd: Path, exit_code: int = 0) -> str:
+        """Run a shell command in this environment, check its exit code, and return its output."""
+        variables = {k: v for k, v in os.environ.items() if not k.startswith(("PY", "KV"))}
+        variables["PATH"] = os.pathsep.join([str(self.python.parent), os.defpath])
+        result = subprocess.run(
+            command,
+            shell=True,
+            cwd=cwd,
+            env=variables,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=HANG_S,
+            check=False,
+        )
+        assert result.returncode == exit_code, result.stdout
+        return result.stdout
