@@ -59,12 +59,19 @@ class ClientTraffic:
 
     def __init__(self) -> None:
         self._unparsed: deque[_ClientChunk] = deque(maxlen=limits.CLIENT_CHUNKS_COUNT)
+        self._chunk_bytes: int | None = limits.CLIENT_CHUNK_BYTES
+        self.is_complete = True  # no chunk has been evicted or truncated
         self._log = ExchangeLog()
+        self._plain_writes: list[Exchange] = []
         self._deliveries: list[WatchDelivery] = []
         self._client_names: dict[str, str] = {}  # by inbox prefix
         self._names_by_connection: dict[ClientEnd, str] = {}
         self._disconnect_times: dict[str, Nanos] = {}
         self._timeouts: dict[str, Nanos] = {}  # by reply subject
+
+    def keep_everything(self) -> None:
+        """Remove the limits on the number and size of recorded chunks."""
+        self._unparsed, self._chunk_bytes = deque(self._unparsed), None
 
     def watch_timeouts(self, client: Client, clock: Callable[[], Nanos]) -> None:
         """Record when the client stops waiting for a reply, which the network doesn't show."""
@@ -99,7 +106,9 @@ class ClientTraffic:
         """Store a chunk of client traffic for later parsing."""
         # After a reconnect, messages can follow a control line in the same chunk.
         if data[:2] not in _CONTROL_PREFIXES or b"MSG " in data or b"PUB " in data:
-            truncated = data[: limits.CLIENT_CHUNK_BYTES]
+            truncated = data[: self._chunk_bytes]
+            if len(truncated) < len(data) or len(self._unparsed) == self._unparsed.maxlen:
+                self.is_complete = False
             self._unparsed.append((client, is_request, sent, arrived, truncated))
 
     def exchanges(self) -> list[Exchange]:
@@ -114,6 +123,11 @@ class ClientTraffic:
             else:
                 self._record_replies(client, sent, arrived, data)
         return self._log.exchanges
+
+    def plain_writes(self) -> list[Exchange]:
+        """Return the bucket writes that reached a server without a reply subject."""
+        self.exchanges()
+        return self._plain_writes
 
     def deliveries(self) -> list[WatchDelivery]:
         """Return the messages that consumers have sent to clients so far."""
@@ -135,6 +149,9 @@ class ClientTraffic:
                 )
                 self._disconnect_times.pop(name, None)
                 self._log.add(request, name, client.server)
+            elif arrived is not None and request.subject.startswith("$KV."):
+                request.client = self._names_by_connection.get(client, client.client)
+                self._plain_writes.append(request)
 
     def _record_replies(
         self, client: ClientEnd, sent: Nanos, arrived: Nanos | None, data: bytes

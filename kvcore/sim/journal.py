@@ -77,6 +77,12 @@ class Journal:
         else:
             self._is_full = True
 
+    def has_call(self, *methods: str) -> bool:
+        """Return whether a call to any of these simulation methods has been recorded."""
+        return any(
+            isinstance(entry, MethodCall) and entry.method in methods for entry in self._entries
+        )
+
     async def replay(self, simulation: ReplayTarget, until: Nanos) -> None:
         """Replay all inputs before `until`, and advance the simulation to that time.
 

@@ -50,7 +50,7 @@ def parse_request(subject: str, headers: bytes, payload: bytes) -> KeyRequest | 
         op = {None: "put", 0: "create"}.get(expected, "update")
         return KeyRequest(op, write["bucket"], write["key"], payload, expected)
     if get := _GET.fullmatch(subject):
-        query = _parse_object(payload)
+        query = parse_object(payload)
         if "seq" in query:
             return KeyRequest("get", get["bucket"], f"#{query['seq']}")
         if key := _KEY.fullmatch(get["subject"] or str(query.get("last_by_subj"))):
@@ -64,7 +64,7 @@ def parse_reply(headers: bytes, payload: bytes) -> KeyReply:
         return _parse_error(status[1].decode(), "")
     if sequence := _SEQUENCE.search(headers):
         return KeyReply("ok", int(sequence[1]), payload, bool(_TOMBSTONE.search(headers)))
-    match _parse_object(payload):
+    match parse_object(payload):
         case {"error": {"code": code} as error}:
             return _parse_error(str(code), error.get("description", ""))
         case {"message": {"seq": int(revision)} as message}:
@@ -79,7 +79,8 @@ def _parse_error(code: str, description: str) -> KeyReply:
     return KEY_NOT_FOUND if code == _NOT_FOUND else KeyReply("failed", error=description or code)
 
 
-def _parse_object(text: bytes) -> dict[str, Any]:
+def parse_object(text: bytes) -> dict[str, Any]:
+    """Return the JSON object in `text`, or an empty one if there is none."""
     try:
         value = json.loads(text)
     except ValueError:

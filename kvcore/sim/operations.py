@@ -4,8 +4,8 @@ An operation begins with the client's call and ends when the reply arrives. Its 
 (applied), `refused` (definitely not applied) or `unknown` (no reply). An operation with an unknown
 outcome has no end: it may take effect at any later time, or never.
 
-Every write, including a delete or purge, carries a unique value, so each log entry identifies the
-operation that wrote it. `kvcore.verify.history` checks a history.
+In a workload, every write, including a delete or purge, carries a unique value, so each log entry
+identifies the operation that wrote it. `kvcore.verify.history` checks such a history.
 """
 
 from typing import TYPE_CHECKING, Literal, TypeAlias
@@ -30,7 +30,8 @@ class Operation(FrozenStruct):
     """One client operation in a history.
 
     `expected` is the revision that an update requires. `revision` and `value` are those written or
-    read. A revision of 0 means none.
+    read. A revision of 0 means none. `expires` is the earliest time at which a TTL or a stream
+    purge may remove the written entry.
     """
 
     number: int
@@ -44,6 +45,7 @@ class Operation(FrozenStruct):
     result: OperationResult = "unknown"
     revision: int = 0
     error: str = ""
+    expires: Nanos | None = None
 
     @property
     def is_write(self) -> bool:

@@ -11,6 +11,7 @@ backtracking search with memoization (Wing and Gong 1993, Lowe 2017).
   after its start, or never.
 - Each key is checked separately, which keeps the search small. A write must raise the key's
   revision. Revision 0 means "not recorded". An empty `get` needs an unwritten or deleted key.
+- An entry may disappear from its `expires` time on, and may leave a marker with a new revision.
 - Revisions order the writes of all keys. A write has therefore taken effect once any client has
   observed its revision or a later one, and `_partition_by_key` tightens its end time accordingly.
   Gaps are allowed, since writes may be missing from the history.
@@ -87,9 +88,23 @@ class _Key(NamedTuple):
     value: bytes | None = None
     has_value: bool = False
     is_unseen: bool = False  # the last write has an unknown outcome and has not been observed
+    expires: Nanos | None = None
 
     def after(self, operation: Operation) -> "_Key | None":
         """Return the state after the operation, or None if its result is impossible here."""
+        state = self._apply(operation)
+        if state is None and self._may_be_seen_expired(operation):
+            return _Key(self.revision, is_exact=False, expires=self.expires)._apply(operation)  # noqa: SLF001 - same class
+        return state
+
+    def _may_be_seen_expired(self, operation: Operation) -> bool:
+        return (
+            self.expires is not None
+            and self.expires <= _end_time(operation)
+            and operation.kind in ("get", "create", "update")
+        )
+
+    def _apply(self, operation: Operation) -> "_Key | None":
         if operation.kind == "get":
             return self._after_get(operation)
         before = self.revision
@@ -110,6 +125,7 @@ class _Key(NamedTuple):
             value=operation.value,
             has_value=operation.kind not in ("delete", "purge"),
             is_unseen=operation.result == "unknown",
+            expires=operation.expires,
         )
 
     def _after_get(self, get: Operation) -> "_Key | None":
@@ -210,12 +226,15 @@ class _KeySearch:
                 yield prefix.extended(index, after)
             if self.completed[index].revision:
                 break  # the others have later revisions
-        tried: set[_Key] = set()
+        # A put and an update with the same effect are not interchangeable: only the put can still
+        # take effect later.
+        tried: set[tuple[str, _Key]] = set()
         for number in self._relevant_unknown_writes(prefix, candidates, horizon):
-            after = key.after(self.unknown[number])
-            if after is not None and after not in tried:
-                tried.add(after)
-                bit = 0 if self.unknown[number].revision else 1 << number
+            write = self.unknown[number]
+            after = key.after(write)
+            if after is not None and (write.kind, after) not in tried:
+                tried.add((write.kind, after))
+                bit = 0 if write.revision else 1 << number
                 yield prefix._replace(used=prefix.used | bit, key=after)
 
     def _relevant_unknown_writes(

@@ -160,3 +160,14 @@ def test_result_is_unknown_at_step_limit():
     writes = "".join(f"A 1-99 put k v{number} → 0\n" for number in range(12))
     history = parse_history(writes + "B 100-101 get k → nothing")
     assert check_linearizability(history, steps=1000).result == "unknown"
+
+
+def test_unknown_put_and_update_of_the_same_value_can_both_take_effect():
+    history = History()
+    history.ok(history.begin("a", "put", "k", b"first", 0, 1), 2, 1)
+    history.begin("b", "put", "k", b"same", 0, 3)
+    history.begin("c", "update", "k", b"same", 1, 4)
+    history.ok(history.begin("a", "get", "k", None, 0, 5), 6, 2, b"same")
+    history.ok(history.begin("a", "put", "k", b"other", 0, 7), 8, 3)
+    history.ok(history.begin("a", "get", "k", None, 0, 9), 10, 4, b"same")
+    assert check_linearizability(history).result == "valid"

@@ -1,0 +1,150 @@
+"""Histories derived from client traffic reveal real violations, and only those."""
+
+import asyncio
+from contextlib import suppress
+from random import Random
+
+import pytest
+from nats.errors import Error
+from nats.js.errors import KeyNotFoundError
+
+from kvcore import limits
+from kvcore.sim.simulation import Simulation, disconnect
+from kvcore.verify.wire_history import UndecidableHistoryError, assert_linearizable, derive_history
+
+
+@pytest.fixture
+def simulation():
+    with Simulation(like="nats") as simulation:
+        yield simulation
+
+
+def create_bucket(simulation, **config):
+    client = simulation.run(simulation.connect(name="app"))
+    js = client.jetstream(timeout=30)
+    return client, simulation.run(js.create_key_value(bucket="b", **config))
+
+
+async def send_random_requests(client, rng):
+    js = client.jetstream(timeout=1)
+    kv = await js.key_value("b")
+
+    async def update(key, value):
+        await kv.update(key, value, last=(await kv.get(key)).revision)
+
+    calls = [
+        *[kv.put, kv.create, update, lambda key, _: kv.get(key)] * 3,
+        lambda key, _: kv.delete(key),
+        lambda key, _: kv.purge(key),
+        lambda key, _: js.purge_stream("KV_b", subject=f"$KV.b.{key}"),
+        lambda key, value: client.publish(f"$KV.b.{key}", value),
+        lambda key, value: js.publish(f"$KV.b.{key}", value, headers={"Nats-Msg-Id": "same"}),
+    ]
+    while True:
+        with suppress(Error):
+            await rng.choice(calls)(rng.choice("xy"), rng.choice([b"", b"1", b"2"]))
+        await asyncio.sleep(rng.choice([0.001, 0.001, 1.5]))
+
+
+async def run_clients_under_faults(simulation):
+    rng = Random(simulation.seed)
+    clients = [await simulation.connect(name=name) for name in "ABC"]
+    tasks = [asyncio.create_task(send_random_requests(client, rng)) for client in clients]
+    leader = simulation.leader("KV_b")
+    for fault in (
+        lambda: simulation.partition(["A"]),
+        simulation.heal,
+        lambda: simulation.pause(leader),
+        lambda: disconnect(clients[1]),
+        lambda: simulation.resume(leader),
+        lambda: simulation.restart(leader),
+        lambda: simulation.partition(["C"]),
+        simulation.reset_partitioned_clients,
+        simulation.heal,
+    ):
+        await asyncio.sleep(rng.uniform(1, 6))
+        fault()
+    await asyncio.sleep(5)
+    assert not any(task.done() for task in tasks)
+
+
+@pytest.mark.parametrize("ttl", [None, 1])
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 10))]
+)
+def test_correct_cluster_passes_under_faults(seed, ttl):
+    with Simulation(3, seed, like="nats") as simulation:
+        create_bucket(simulation, replicas=3, ttl=ttl)
+        simulation.run(run_clients_under_faults(simulation))
+        assert_linearizable(simulation, "b")
+        results = {operation.result for operation in derive_history(simulation, "b").operations}
+        assert results == {"ok", "refused", "unknown"}
+
+
+def test_detects_stale_direct_get_only_on_request():
+    with Simulation(3, like="nats") as simulation:
+        client, kv = create_bucket(simulation, replicas=3, direct=True)
+        simulation.run(kv.put("k", b"same"))
+        majority = (simulation.leader("KV_b"), client.connected_url.hostname)
+        lagging = next(name for name in simulation.hosts if name not in majority)
+        urls = [url for url in simulation.urls if lagging in url]
+        reader = simulation.run(simulation.connect(name="reader", servers=urls))
+        stale_kv = simulation.run(reader.jetstream(timeout=0.1).key_value("b"))
+        simulation.run(asyncio.sleep(2))
+        simulation.partition([lagging])
+        simulation.run(kv.put("k", b"same"))
+        for _ in range(20):
+            with suppress(TimeoutError):
+                simulation.run(stale_kv.get("k"))
+        assert_linearizable(simulation, "b")
+        with pytest.raises(AssertionError, match="reader get k"):
+            assert_linearizable(simulation, "b", direct_gets=True)
+
+
+@pytest.mark.parametrize("ttl", [None, 60])
+def test_detects_lock_lost_before_its_ttl(simulation, ttl):
+    client, kv = create_bucket(simulation, storage="memory", ttl=ttl)
+    simulation.run(kv.create("lock", b"held"))
+    simulation.restart()
+    simulation.run(asyncio.sleep(5))
+    simulation.run(client.jetstream().create_key_value(bucket="b", storage="memory", ttl=ttl))
+    with pytest.raises(KeyNotFoundError):
+        simulation.run(kv.get("lock"))
+    with pytest.raises(AssertionError, match="app create lock"):
+        assert_linearizable(simulation, "b")
+
+
+@pytest.mark.parametrize("seconds", [3, 10])
+def test_accepts_per_key_ttl_and_its_marker(simulation, seconds):
+    _, kv = create_bucket(simulation, limit_marker_ttl=2)
+    simulation.run(kv.create("k", b"v", msg_ttl=2))
+    simulation.run(asyncio.sleep(seconds))
+    with suppress(KeyNotFoundError):
+        simulation.run(kv.get("k"))
+    simulation.run(kv.update("k", b"v", last=2 if seconds == 3 else 0))
+    assert_linearizable(simulation, "b")
+
+
+def test_empty_history_and_exhausted_search_do_not_pass(simulation):
+    _, kv = create_bucket(simulation)
+    with pytest.raises(UndecidableHistoryError, match="no operation"):
+        assert_linearizable(simulation, "b")
+    simulation.run(kv.put("k", b"v"))
+    with pytest.raises(UndecidableHistoryError, match="gave up"):
+        assert_linearizable(simulation, "b", steps=0)
+
+
+def test_recreated_bucket_is_undecidable(simulation):
+    for _ in range(2):
+        client, kv = create_bucket(simulation)
+        simulation.run(kv.put("k", b"v"))
+        simulation.run(client.jetstream().delete_key_value("b"))
+    with pytest.raises(UndecidableHistoryError, match="DELETE"):
+        assert_linearizable(simulation, "b")
+
+
+def test_truncated_recording_is_undecidable(simulation):
+    _, kv = create_bucket(simulation)
+    simulation.run(kv.put("k", bytes(limits.CLIENT_CHUNK_BYTES)))
+    with pytest.raises(UndecidableHistoryError, match="keep_everything"):
+        derive_history(simulation, "b")
