@@ -20,7 +20,7 @@ synchronously on the loop's thread.
 The loop is reentrant, which `%%capture` requires.
 
 `asyncio.wait` and `asyncio.as_completed` use sets, whose order varies between runs, so code that
-calls them may not be deterministic.
+calls them may not be deterministic, except on an `ApplicationLoop`.
 """
 
 import asyncio
@@ -246,7 +246,7 @@ class VirtualLoop(asyncio.base_events.BaseEventLoop):
         task: asyncio.Task[Any] = super().create_task(coro, **options)
         self._task_count += 1
         self._tasks_by_number[self._task_count] = task
-        if _is_called_by_nats_py(sys._getframe(1)):  # noqa: SLF001 - the caller decides whose task it is
+        if is_called_by_nats_py(sys._getframe(1)):  # noqa: SLF001 - the caller decides whose task it is
             self._nats_py_tasks.add(task)
         return task
 
@@ -375,7 +375,7 @@ def _do_nothing() -> None:
     """Do nothing (a placeholder callback)."""
 
 
-def _is_called_by_nats_py(frame: FrameType | None) -> bool:
+def is_called_by_nats_py(frame: FrameType | None) -> bool:
     """Return whether the nearest caller outside asyncio is nats-py."""
     while frame is not None:
         module = frame.f_globals.get("__name__", "")

@@ -79,6 +79,7 @@ class TraceRecords:
         self._history: deque[tuple[int, Trace]] = deque(maxlen=limits.HISTORY_RECORDS_COUNT)
         self._count = self._history_count = 0  # including evicted records
         self.has_drift = False  # whether any server's clock has drifted
+        self.on_event: Callable[[Trace], None] | None = None  # for state changes and partitions
 
     def append(self, record: Trace) -> None:
         """Add a record, timestamped in simulation time even if its server's clock drifts."""
@@ -86,6 +87,8 @@ class TraceRecords:
             record = replace(record, time=self._clock.now)
         if record.kind in _HISTORY_KINDS:
             self.append_detail(record)
+            if self.on_event is not None:
+                self.on_event(record)
         self._store(record)
         if record.kind in STATE_CHANGES:
             self.state_changes.append(record)

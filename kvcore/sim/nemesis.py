@@ -32,9 +32,18 @@ server is chosen when the fault starts, and is usually the group's leader.
     stall-disks  delays every fsync on all servers by up to 2 s, and restarts the leader
     stall-links  the same for every message between servers
 
+These faults target an application process (`application.py`):
+
+    app-kill       kills the process and restarts it later
+    app-terminate  sends SIGTERM, and restarts the process later; it has at least 30 s to exit
+    app-pause      suspends the process and resumes it later
+    app-partition  partitions the process from all servers
+    app-reset      resets its connections
+
 Faults may overlap. `read_faults` parses their printed form:
 
     isolate leader at 0.473 for 1.5 seed 21345
+    app-pause app2 at 3.5 for 12.0
 
 `workload.py` provides the clients, and `kvcore.verify` checks the outcome.
 """
@@ -42,19 +51,21 @@ Faults may overlap. `read_faults` parses their printed form:
 import asyncio
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from itertools import permutations
 from random import Random
-from typing import Any, Literal, TypeAlias, get_args
+from typing import Any, Literal, TypeAlias, cast, get_args
 
 import nats.errors
 
 from kvcore.limits import MIB, SECOND_NS
 from kvcore.node.node import Node
+from kvcore.sim.application import ApplicationProcess
 from kvcore.sim.disk import SimulatedDisk
 from kvcore.sim.host import HostState
 from kvcore.sim.simulation import Simulation
+from kvcore.sim.views import META, collect_group_names
 from kvcore.storage.base import StorageError
 from kvcore.structs import FrozenStruct
 
@@ -86,6 +97,23 @@ FaultName: TypeAlias = Literal[
     "stall-disks",
     "stall-links",
 ]
+AppFaultName: TypeAlias = Literal[
+    "app-kill", "app-terminate", "app-pause", "app-partition", "app-reset"
+]
+AnyFaultName: TypeAlias = FaultName | AppFaultName
+APP_FAULTS: tuple[AppFaultName, ...] = get_args(AppFaultName)
+_ALL_FAULTS: tuple[AnyFaultName, ...] = (*get_args(FaultName), *APP_FAULTS)
+_SCENARIO_WEIGHTS: Mapping[AnyFaultName, int] = {
+    "app-kill": 3,
+    "app-terminate": 1,
+    "app-pause": 3,
+    "app-partition": 2,
+    "app-reset": 1,
+    "crash": 3,
+    "pause": 1,
+    "isolate": 2,
+    "step-down": 1,
+}
 WEIGHTS: Mapping[FaultName, int] = {
     "crash": 4,
     "power-cut": 3,
@@ -132,24 +160,32 @@ _ELECTION_SECONDS = 0.7
 _MAX_LINK_DELAY_SECONDS = 0.1
 _MAX_SYNC_DELAY_SECONDS = 0.3
 _PARTITIONS = ("isolate", "partition", "one-way-cut", "bridge", "ring")
+_GRACE_SECONDS = 30.0  # between SIGTERM and SIGKILL, as in Kubernetes
+_WARM_UP_SECONDS = 1.0  # lets an application connect and create its streams
 _DOWN_STATES = (HostState.CRASHED, HostState.POWERED_OFF)
 
 
 class Fault(FrozenStruct):
-    """A scheduled fault. Times are in seconds, and `seed` determines its random details."""
+    """A scheduled fault. Times are in seconds, and `seed` determines its random details.
+
+    `process` names the target of an application fault. If it is empty, the seed selects one.
+    """
 
     at: float
-    name: FaultName
+    name: AnyFaultName
     duration: float
     is_at_leader: bool
     seed: int
+    process: str = ""
 
     def __str__(self) -> str:
-        where = "leader" if self.is_at_leader else "any"
-        return f"{self.name} {where} at {self.at} for {self.duration} seed {self.seed}"
+        where = self.process or ("leader" if self.is_at_leader else "any")
+        seed = "" if self.process and not self.seed else f" seed {self.seed}"
+        return f"{self.name} {where} at {self.at} for {self.duration}{seed}"
 
 
-_FAULT = re.compile(r"([a-z-]+) (leader|any) at ([\d.]+) for ([\d.]+)(?: seed (\d+))?")
+_NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:e[-+]\d+)?)"
+_FAULT = re.compile(rf"([a-z-]+) ([\w.-]+) at {_NUMBER} for {_NUMBER}(?: seed (\d+))?")
 
 
 def read_faults(text: str) -> list[Fault]:
@@ -161,16 +197,18 @@ def read_faults(text: str) -> list[Fault]:
     faults = []
     for spec in filter(None, (part.strip() for part in text.split(","))):
         match = _FAULT.fullmatch(spec)
-        name = next((name for name in get_args(FaultName) if match and name == match[1]), None)
-        if match is None or name is None:
+        name = next((name for name in _ALL_FAULTS if match and name == match[1]), None)
+        process = match[2] if match and match[2] not in ("leader", "any") else ""
+        if match is None or name is None or (process and name not in APP_FAULTS):
             form = "NAME leader|any at SECONDS for SECONDS [seed NUMBER]"
-            names = ", ".join(get_args(FaultName))
+            names = ", ".join(_ALL_FAULTS)
             raise ValueError(
-                f"{spec!r} is not a valid fault. Expected {form}, with a NAME from: {names}"
+                f"{spec!r} is not a valid fault. Expected {form}, with a NAME from: {names}. "
+                "An application fault can name its process in place of leader|any."
             )
         is_at_leader = match[2] == "leader"
         faults.append(
-            Fault(float(match[3]), name, float(match[4]), is_at_leader, int(match[5] or 0))
+            Fault(float(match[3]), name, float(match[4]), is_at_leader, int(match[5] or 0), process)
         )
     return faults
 
@@ -205,10 +243,73 @@ def schedule(
     return scheduled
 
 
+def select_scenario_faults(
+    names: Sequence[str] | None, servers: int, processes: Sequence[str]
+) -> dict[AnyFaultName, int]:
+    """Return the weights of the named faults, or of the default faults for an application test.
+
+    Raises:
+        ValueError: A fault is unknown, or needs more servers or an application process.
+    """
+    # These depend on the bucket and the disks of a `fault_run`.
+    excluded = ["edit", "remove", *DATA_LOSS, *_WRONG_STORES, *_STALLS]
+    if servers == 1:
+        excluded += [*_PARTITIONS, "slow-links", "step-down"]
+    if not processes:
+        excluded += APP_FAULTS
+    available = [name for name in _ALL_FAULTS if name not in excluded]
+    if names is None:
+        return {name: weight for name, weight in _SCENARIO_WEIGHTS.items() if name in available}
+    if isinstance(names, str):
+        names = [name.strip() for name in names.split(",")]
+    for name in names:
+        if name not in available:
+            hint = "call sim.spawn() first, or " if name in APP_FAULTS else ""
+            raise ValueError(
+                f"The fault {name!r} is not available; {hint}choose from {', '.join(available)}."
+            )
+    return {name: 1 for name in available if name in names}
+
+
+def schedule_window(
+    rng: Random,
+    count: int,
+    faults: Mapping[AnyFaultName, int],
+    window: tuple[float, float],
+    duration_range: tuple[float, float],
+    *,
+    processes: Sequence[str],
+) -> list[Fault]:
+    """Generate `count` random faults by weight within a (start, end) window, in seconds.
+
+    Only a fault of the shortest duration can outlast the window.
+    """
+    start, end = window
+    earliest = start + min(_WARM_UP_SECONDS, (end - start) / 2)
+    scheduled = []
+    for name in rng.choices(list(faults), list(faults.values()), k=count) if faults else ():
+        duration = round(min(rng.uniform(*duration_range), 0.9 * (end - earliest)), 1)
+        duration = float(min(max(duration, duration_range[0]), duration_range[1]))
+        at = round(rng.uniform(earliest, max(earliest, end - duration)), 3)
+        at = at if start <= at < end else earliest
+        if name in APP_FAULTS:
+            target = rng.choice(processes)
+            fault = Fault(at, name, duration, is_at_leader=False, seed=0, process=target)
+        else:
+            fault = Fault(at, name, duration, rng.random() < _LEADER_SHARE, rng.randrange(1000))
+        scheduled.append(fault)
+    return sorted(scheduled, key=lambda fault: fault.at)
+
+
 class Nemesis:
     """A fault injector that runs a schedule, mostly against the leader of `group`.
 
+    If `group` is empty, each fault picks one of the streams that exist when it starts.
     `stray_disks` are the disks of another cluster by server name, for stray-store faults.
+    `processes` are the targets of application faults.
+
+    Raises:
+        ValueError: An application fault has no process to target.
     """
 
     def __init__(
@@ -217,6 +318,7 @@ class Nemesis:
         group: str,
         faults: Sequence[Fault],
         stray_disks: Mapping[str, SimulatedDisk] | None = None,
+        processes: Sequence[ApplicationProcess] = (),
     ) -> None:
         self.simulation = simulation
         self.group = group
@@ -227,6 +329,11 @@ class Nemesis:
         self._moving_stores = asyncio.Lock()  # a disk can only be in one place
         self._emptied_server = ""  # the server that lost its disk
         self._stalling = asyncio.Lock()
+        self.on_inject: Callable[[str, str], None] = lambda _fault, _server: None
+        self._app_targets = {
+            fault: _choose_process(fault, processes) for fault in faults if fault.name in APP_FAULTS
+        }
+        self._active_app_faults: list[tuple[str, ApplicationProcess]] = []
 
     async def run(self) -> None:
         """Inject and undo all faults, leaving every server running and connected."""
@@ -255,18 +362,44 @@ class Nemesis:
         await asyncio.sleep(fault.at)
         # Disk losses may overlap, as scheduled, unless the run also moves disks between servers.
         moves_stores = any(other.name in _WRONG_STORES for other in self.faults)
-        if fault.name in (*_WRONG_STORES, *_STALLS) or (fault.name in DATA_LOSS and moves_stores):
+        if fault.name in APP_FAULTS:
+            await self._inject_app_fault(fault, self._app_targets[fault])
+        elif fault.name in (*_WRONG_STORES, *_STALLS) or (fault.name in DATA_LOSS and moves_stores):
             async with self._stalling if fault.name in _STALLS else self._moving_stores:
                 await self._inject_now(fault)
         else:
             await self._inject_now(fault)
 
+    async def _inject_app_fault(self, fault: Fault, process: ApplicationProcess) -> None:
+        self.injected.append(f"{fault.name} {process.name}")
+        if fault.name == "app-reset":
+            process.reset_connections()
+        elif fault.name in ("app-kill", "app-terminate"):
+            await _stop_and_restart(fault, process)
+        else:
+            is_pause = fault.name == "app-pause"
+            (process.pause if is_pause else process.partition)()
+            self._active_app_faults.append((fault.name, process))
+            await asyncio.sleep(fault.duration)
+            self._active_app_faults.remove((fault.name, process))
+            if (fault.name, process) not in self._active_app_faults:
+                (process.resume if is_pause else process.heal)()
+
+    def _choose_group(self, rng: Random) -> str:
+        groups = collect_group_names(self.simulation.hosts.values()).values()
+        return rng.choice(sorted(name for name in groups if name != META) or [META])
+
     async def _inject_now(self, fault: Fault) -> None:
         rng = Random(fault.seed)
-        while not (target := self._choose_target(fault, rng)):  # noqa: ASYNC110 - virtual time
+        group = self.group or self._choose_group(rng)
+        while not (target := self._choose_target(fault, group, rng)):  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(_RETRY_SECONDS)  # no server is up
         is_new_disk = fault.name in DATA_LOSS
-        name = "crash" if is_new_disk and self._count_members() == 2 else fault.name
+        name = cast("FaultName", fault.name)
+        if is_new_disk and self._count_members() == 2:
+            name = "crash"
+        leader = self.simulation.leader(group) if name == "step-down" else ""
+        self.on_inject(name, leader or target)
         self.injected.append(f"{name} {target}")
         if name in DATA_LOSS:
             self._emptied_server = target
@@ -277,6 +410,9 @@ class Nemesis:
         elif name in _STALLS:
             await self._stall(name, fault.duration, rng)
         else:
+            if name == "step-down":
+                with suppress(ValueError):  # there is no leader
+                    self.simulation.step_down(group)
             await self._start_and_undo(name, target, fault.duration, rng)
 
     async def _start_and_undo(
@@ -393,9 +529,9 @@ class Nemesis:
         members = [node.meta.group.members.voters for node in nodes if isinstance(node, Node)]
         return min((len(names) for names in members if names), default=0)
 
-    def _choose_target(self, fault: Fault, rng: Random) -> str:
+    def _choose_target(self, fault: Fault, group: str, rng: Random) -> str:
         up = [name for name, host in self.simulation.hosts.items() if host.state is HostState.UP]
-        leader = self.simulation.leader(self.group)
+        leader = self.simulation.leader(group)
         if leader in up and fault.is_at_leader:
             return leader
         return rng.choice(up) if up else ""
@@ -422,9 +558,6 @@ class Nemesis:
             simulation.pause(target)
         elif name in (*_PARTITIONS, "slow-links"):
             self._inject_network_fault(name, target, rng)
-        elif name == "step-down":
-            with suppress(ValueError):  # there is no leader
-                simulation.step_down(self.group)
 
     def _inject_network_fault(self, name: FaultName, target: str, rng: Random) -> None:
         others = [server for server in self.simulation.hosts if server != target]
@@ -511,3 +644,29 @@ class Nemesis:
             is_disk_fault = isinstance(error.__cause__, OSError)  # restarted when that is undone
             if host.has_own_disk and not is_disk_fault:
                 raise
+
+
+def _choose_process(fault: Fault, processes: Sequence[ApplicationProcess]) -> ApplicationProcess:
+    candidates = [process for process in processes if fault.process in ("", process.name)]
+    if not candidates:
+        names = ", ".join(process.name for process in processes) or "none"
+        raise ValueError(f"'{fault}' has no application process to target; this run has {names}.")
+    return candidates[fault.seed % len(candidates)]
+
+
+async def _stop_and_restart(fault: Fault, process: ApplicationProcess) -> None:
+    starts = process.starts
+
+    def is_running() -> bool:
+        return process.status != "stopped" and process.starts == starts
+
+    if not is_running():
+        return  # a process that has finished its work must not run again
+    (process.kill if fault.name == "app-kill" else process.terminate)()
+    await asyncio.sleep(fault.duration)
+    waited = fault.duration
+    while is_running() and waited < _GRACE_SECONDS:
+        await asyncio.sleep(_RETRY_SECONDS)
+        waited += _RETRY_SECONDS
+    if process.starts == starts:
+        process.restart()

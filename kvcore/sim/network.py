@@ -59,6 +59,8 @@ class Network:
         self.powered_off: dict[str, None] = {}  # hosts
         self.names: dict[str, None] = {}  # hosts that exist, whether they listen or not
         self.partitioned: dict[tuple[str, str], None] = {}  # (client, host) pairs
+        self.isolated_processes: set[str] = set()  # partitioned from all hosts
+        self.client_names: dict[str, None] = {}  # of connections and processes, even closed ones
         self._owners: dict[tuple[str, int], str] = {}
         self._open_transports: dict[Transport, None] = {}
         self._closed_in_partition: list[Transport] = []  # their data can still arrive
@@ -122,7 +124,7 @@ class Network:
         """Partition exactly these (client, host) pairs, and heal all others."""
         self.partitioned = partitioned
         for transport in [*self._closed_in_partition, *self._open_transports]:
-            is_partitioned = (transport.client, transport.server) in partitioned
+            is_partitioned = self._is_partitioned(transport)
             if is_partitioned and not transport.is_cut:
                 transport.partition()
             elif transport.server and transport.is_cut and not is_partitioned:
@@ -139,9 +141,23 @@ class Network:
 
     def register_client_name(self, transport: Transport, name: str) -> None:
         """Record the name from a client's CONNECT, and apply any partition that affects it."""
-        transport.client = name
-        if (name, transport.server) in self.partitioned:
+        transport.client = name or transport.process
+        if name:
+            self.client_names[name] = None
+        if self._is_partitioned(transport):
             transport.partition()
+
+    def assign_process(self, transport: Transport, process: str) -> None:
+        """Record which application process opened a connection, and apply its partitions."""
+        transport.process = process
+        self.register_client_name(transport, process)
+
+    def _is_partitioned(self, transport: Transport) -> bool:
+        return (
+            (transport.client, transport.server) in self.partitioned
+            or (transport.process, transport.server) in self.partitioned
+            or transport.process in self.isolated_processes
+        )
 
     def forget(self, transport: Transport) -> None:
         """Stop tracking a closed transport."""

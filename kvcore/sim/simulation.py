@@ -110,11 +110,12 @@ class Simulation:
         store: MakeStore | None = None,
         log: MakeLog | None = None,
         autostart: bool = True,
+        loop: VirtualLoop | None = None,
     ) -> None:
         self._profile = get_profile(like)
         self.like = like
         self.seed = seed
-        self.loop = VirtualLoop(seed)
+        self.loop = loop or VirtualLoop(seed)
         self.journal = Journal()
         self._settings: dict[str, Any] = {
             "servers": servers,
@@ -137,7 +138,7 @@ class Simulation:
         self._network = self.loop.network
         self.links = PeerLinks(self.loop, f"{seed}/links", self.records)
         self._clients: list[Client] = []
-        self.client_names: dict[str, None] = {}  # includes closed clients
+        self.client_names = self._network.client_names
         self._partitioned: dict[Pair, None] = {}  # pairs of servers, or of a client and a server
         self._one_way_cuts: dict[Pair, None] = {}
         self._had_leader = False

@@ -190,6 +190,7 @@ class Transport(asyncio.Transport):
         self._is_reset_blocked = False  # the peer gets a reset when the partition heals
         self.server = ""  # at the client's end: the host that it connected to
         self.client = ""  # at the client's end: its name in CONNECT
+        self.process = ""  # at the client's end: the application process that opened it
         self.is_cut = False  # a partition separates the two ends
         self.out: Channel
         self.into: Channel
@@ -348,6 +349,11 @@ class Transport(asyncio.Transport):
         for end in (self, self.other):
             end.is_cut = False
             end.reset_later()
+
+    def detach(self) -> None:
+        """Drop the references to a closed simulation, so that it can be freed."""
+        self._closing = self._lost = True
+        del self._network, self.other, self.out, self.into
 
     def _notify_connection_lost(self, error: Exception | None) -> None:
         if not self._lost:

@@ -1,0 +1,170 @@
+"""A supervised application process that can be killed, paused and partitioned."""
+
+import asyncio
+import signal
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Literal
+
+from kvcore.limits import SECOND_NS
+from kvcore.sim.application_loop import ApplicationLoop, Incarnation
+
+_RESTART_NS = SECOND_NS
+
+
+class ApplicationProcess:
+    """One instance of an application, with all its tasks, timers and connections.
+
+    If its main function raises an exception, the process restarts after one second. If the function
+    returns, the process stays stopped. Signals to a stopped process have no effect.
+
+    Attributes:
+        name: For example, "app1".
+        starts: How many times the process has started.
+        crashes: The time in seconds and the exception of each crash.
+        has_finished: Whether the main function has ever returned.
+    """
+
+    def __init__(
+        self,
+        loop: ApplicationLoop,
+        name: str,
+        main: Callable[[], Awaitable[object]],
+        record: Callable[[Literal["fault", "process"], str, str], None],
+    ) -> None:
+        self.name = name
+        self.starts = 0
+        self.crashes: list[tuple[float, BaseException]] = []
+        self.has_finished = False
+        self._loop = loop
+        self._main = main
+        self._record = record
+        self._current: Incarnation | None = None
+        self._restart_timer: asyncio.TimerHandle | None = None
+        self._is_supervised = True
+        self._started_at = 0.0
+        self._past_uptimes: list[float] = []
+        loop.network.client_names[name] = None
+        loop.run_unowned(self._start)
+
+    def __repr__(self) -> str:
+        return f"{self.name} {self.status}"
+
+    @property
+    def status(self) -> Literal["up", "paused", "stopped"]:
+        """Whether the process is "up", "paused" or "stopped"."""
+        if self._current is None:
+            return "stopped"
+        return "paused" if self._current.is_paused else "up"
+
+    @property
+    def uptimes(self) -> list[float]:
+        """The seconds that the process has run after each start."""
+        current = [self._loop.time() - self._started_at] if self._current else []
+        return self._past_uptimes + current
+
+    def kill(self) -> None:
+        """Stop the process until `restart`, as SIGKILL does. No `finally` block runs.
+
+        A process that kills itself runs on until it next suspends, but can send nothing.
+        """
+        if self._current is not None:
+            self._record("fault", self.name, "killed")
+        self._stop()
+
+    def terminate(self) -> None:
+        """Send SIGTERM, which kills a process that has no handler. It is not restarted."""
+        self._is_supervised = False
+        if owner := self._current:
+            self._record("fault", self.name, "received SIGTERM")
+            if handler := owner.signal_handlers.get(signal.SIGTERM):
+                self._loop.call_soon(handler, context=owner.context.copy())
+                return
+        self._stop()
+
+    def restart(self) -> None:
+        """Call the main function again, killing the process first if it is running."""
+        self.kill()
+        self._loop.run_unowned(self._start)
+
+    def pause(self) -> None:
+        """Suspend the process, as SIGSTOP does. Time passes, and its connections stay open."""
+        if self._current is not None and not self._current.is_paused:
+            self._record("fault", self.name, "paused")
+            self._current.is_paused = True
+
+    def resume(self) -> None:
+        """Resume a paused process."""
+        if self._current is not None and self._current.is_paused:
+            self._record("fault", self.name, "resumed")
+            self._loop.resume(self._current)
+
+    def partition(self) -> None:
+        """Partition the process from all servers until its `heal`, even across restarts."""
+        self._set_isolated(is_isolated=True)
+
+    def heal(self) -> None:
+        """Undo `partition`."""
+        self._set_isolated(is_isolated=False)
+
+    def reset_connections(self) -> None:
+        """Reset the process's TCP connections, which loses the data in flight."""
+        if self._current is not None:
+            self._record("fault", self.name, "connections reset")
+            for transport in self._current.transports:
+                if not transport.is_closing():
+                    transport.reset_both_ends()
+
+    def release(self) -> None:
+        """Stop supervising the process, so that the simulation can cancel its tasks and close."""
+        self._is_supervised = False
+        self.resume()
+        if self._restart_timer is not None:
+            self._restart_timer.cancel()
+
+    def _set_isolated(self, *, is_isolated: bool) -> None:
+        network = self._loop.network
+        if is_isolated != (self.name in network.isolated_processes):
+            self._record("fault", self.name, "partitioned" if is_isolated else "partition healed")
+            network.isolated_processes ^= {self.name}
+            self._loop.run_unowned(network.cut, network.partitioned)
+
+    def _start(self) -> None:
+        self._record("process", self.name, "restarted" if self.starts else "started")
+        self.starts += 1
+        self._is_supervised, self._started_at = True, self._loop.time()
+        owner = self._current = Incarnation(self.name, partial(self._exit, self.starts))
+        task = self._loop.create_task(self._run(), context=owner.context)
+        task.add_done_callback(partial(self._finish_main, owner))
+
+    async def _run(self) -> None:
+        await self._main()
+
+    def _finish_main(self, owner: Incarnation, task: asyncio.Task[Any]) -> None:
+        if task.cancelled():
+            owner.on_exit(asyncio.CancelledError() if self._is_supervised else None)
+        else:
+            owner.on_exit(task.exception())
+
+    def _exit(self, start: int, error: BaseException | None) -> None:
+        if self._current is None or start != self.starts:
+            return
+        owner = self._current
+        self._stop()
+        if error is None or (isinstance(error, SystemExit) and not error.code):
+            self.has_finished = True
+            self._record("process", self.name, "exited")
+            return
+        self.crashes.append((self._loop.time(), error))
+        self._loop.on_error(error, owner)
+        self._record("process", self.name, "crashed")
+        if self._is_supervised:
+            self._restart_timer = self._loop.at(self._loop.now + _RESTART_NS, self._start)
+
+    def _stop(self) -> None:
+        if self._restart_timer is not None:
+            self._restart_timer.cancel()
+        if self._current is not None:
+            self._past_uptimes = self.uptimes
+            self._loop.kill(self._current)
+            self._current = None

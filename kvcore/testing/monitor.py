@@ -1,0 +1,143 @@
+"""Decide whether a scenario fails: invariants, application errors and crash loops."""
+
+import inspect
+import math
+import traceback
+from collections.abc import Callable, Sequence
+from types import TracebackType
+
+from kvcore.limits import SECOND_NS
+from kvcore.sim.application import ApplicationProcess
+from kvcore.sim.application_loop import ApplicationLoop, Incarnation
+from kvcore.sim.errors import NoTracebackError
+from kvcore.testing.timeline import ScenarioTimeline
+
+_POLL_NS = SECOND_NS // 10  # for invariants that depend on time or on the servers
+_STARTUP_SECONDS = 1.0
+_PROGRAMMING_ERRORS = (NameError, AttributeError, TypeError, ImportError, SyntaxError)
+
+
+class ScenarioMonitor:
+    """Records the first failure of a scenario. `ended` completes when the scenario is over."""
+
+    def __init__(self, loop: ApplicationLoop) -> None:
+        self.timeline = ScenarioTimeline(loop.time)
+        self.error: BaseException | None = None
+        self.ended = loop.create_future()
+        self._loop = loop
+        self._invariants: list[tuple[Callable[[], object], str, TracebackType]] = []
+        loop.after_step = self.check_invariants
+        loop.on_error = self.report_unhandled
+        loop.on_task_error = self.report_handled
+
+    def end(self) -> None:
+        """End the scenario. Later events and errors are ignored."""
+        self.timeline.close()
+        self._invariants = []
+        if not self.ended.done():
+            self.ended.set_result(None)
+
+    def fail(self, error: BaseException, source: str = "test") -> None:
+        """End the scenario with an error, unless it has already ended."""
+        if not self.ended.done():
+            self.error = error
+            self.timeline.record("failure", source, f"FAILED: {summarize_error(error)}")
+            self.end()
+
+    def report_handled(self, error: BaseException, owner: Incarnation) -> None:
+        """Fail on an assertion or an undefined name, even though the application may handle it."""
+        if fatal := _find_fatal_error(error, (AssertionError, NameError)):
+            self.fail(fatal, owner.name)
+
+    def report_unhandled(self, error: BaseException, owner: Incarnation | None) -> None:
+        """Log an application's error, or fail if a restart can't fix it or the test raised it."""
+        source = owner.name if owner else "test"
+        fatal_types = (AssertionError, *_PROGRAMMING_ERRORS) if owner else (Exception,)
+        if fatal := _find_fatal_error(error, fatal_types):
+            self.fail(fatal, source)
+        elif not isinstance(error, SystemExit):
+            self.timeline.record("error", source, f"raised {summarize_error(error)}")
+
+    def add_invariant(
+        self, predicate: Callable[[], object], message: str, origin: TracebackType
+    ) -> None:
+        """Check a predicate from now on. A violation is reported at `origin`."""
+        self._invariants.append((predicate, message, origin))
+        if len(self._invariants) == 1:
+            self._poll()
+        else:
+            self.check_invariants()
+
+    def _poll(self) -> None:
+        self.check_invariants()
+        if self._invariants:
+            self._loop.at(self._loop.now + _POLL_NS, self._poll)
+
+    def check_invariants(self) -> None:
+        """Fail if an invariant is false or raises an exception."""
+        for predicate, message, origin in self._invariants:
+            try:
+                if not _evaluate(predicate):
+                    self.fail(AssertionError(message).with_traceback(origin))
+            except Exception as error:  # noqa: BLE001 - becomes the scenario's result
+                self.fail(error)
+
+    def check_application_ran(self, processes: Sequence[ApplicationProcess]) -> None:
+        """Fail if no instance of an application got to run, which would make the test vacuous."""
+        first = processes[0]
+        if all(process.status == "up" and process.uptimes == [0] for process in processes):
+            hint = "After sim.spawn(), await sim.inject_faults() or asyncio.sleep()."
+            self.fail(RuntimeError(f"The test ended before {first.name} could run. {hint}"))
+        elif all(map(self._is_crash_looping, processes)):
+            _, error = first.crashes[0]
+            if not isinstance(error, Exception):
+                error = RuntimeError(f"{first.name} exited with {error!r}")
+            error.add_note(f"{first.name} crashed before any fault, and never recovered.")
+            self.fail(error, first.name)
+
+    def _is_crash_looping(self, process: ApplicationProcess) -> bool:
+        fault_times = (entry.time for entry in self.timeline.entries if entry.kind == "fault")
+        if not process.crashes or process.crashes[0][0] >= next(fault_times, math.inf):
+            return False
+        uptimes = process.uptimes
+        has_recovered = process.has_finished or max(uptimes) > 2 * uptimes[0] + _STARTUP_SECONDS
+        return not has_recovered and (len(process.crashes) > 1 or uptimes[0] < _STARTUP_SECONDS)
+
+
+def summarize_error(error: BaseException) -> str:
+    """Return an exception's type and the first line of its message."""
+    return ": ".join([type(error).__name__, *str(error).splitlines()[:1]])
+
+
+def _evaluate(predicate: Callable[[], object]) -> bool:
+    value = predicate()
+    if inspect.iscoroutine(value):
+        value.close()
+        raise TypeError("An invariant can't be async. Assert in a task or a process instead.")
+    if value is None:
+        raise TypeError("An invariant must return True or False, but it returned None.")
+    return bool(value)
+
+
+def _find_fatal_error(
+    error: BaseException, fatal_types: tuple[type[Exception], ...]
+) -> BaseException | None:
+    if isinstance(error, BaseExceptionGroup):
+        found = (_find_fatal_error(inner, fatal_types) for inner in error.exceptions)
+        return next(filter(None, found), None)
+    # pytest.fail() and pytest.raises() raise a BaseException.
+    if isinstance(error, NoTracebackError) or hasattr(error, "pytrace"):
+        return error
+    return error if isinstance(error, fatal_types) and not _is_client_internal(error) else None
+
+
+def _is_client_internal(error: BaseException) -> bool:
+    """Return whether an error involves only the client's own tasks, which faults can break."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    modules = [frame.f_globals.get("__name__", "") for frame in frames]
+    # A TypeError here comes from calling a user's callback that has the wrong signature.
+    return (
+        bool(modules)
+        and not isinstance(error, TypeError)
+        and all(module.startswith(("nats.", "asyncio.")) for module in modules)
+    )

@@ -1,0 +1,114 @@
+"""Give each simulated process its own output, task list and signal handlers.
+
+Python keeps these per interpreter. The replacements are active during a scenario, and defer to the
+originals for code outside an application process.
+"""
+
+import asyncio
+import logging
+import signal
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial, partialmethod
+from typing import Any, TextIO
+
+from nats.aio.subscription import Subscription
+
+from kvcore.sim.application_loop import OWNER, Incarnation
+from kvcore.sim.loop import get_virtual_loop
+from kvcore.testing.monitor import ScenarioMonitor, summarize_error
+
+
+class _ProcessOutput:
+    """A text stream that sends the lines of application processes to the timeline."""
+
+    def __init__(self, stream: TextIO, monitor: ScenarioMonitor) -> None:
+        self._stream = stream
+        self._timeline = monitor.timeline
+        self._partial_lines: dict[Incarnation, str] = {}
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+    def write(self, text: str) -> int:
+        owner = OWNER.get()
+        if owner is None:
+            return self._stream.write(text)
+        *lines, self._partial_lines[owner] = (self._partial_lines.get(owner, "") + text).split("\n")
+        for line in filter(None, lines):
+            self._timeline.record("log", owner.name, line)
+        return len(text)
+
+
+@contextmanager
+def patch_process_state(monitor: ScenarioMonitor) -> Iterator[None]:
+    """Replace interpreter-wide state with per-process state for the duration of the block."""
+    wrappers: list[tuple[object, str, Callable[[Any], object]]] = [
+        (sys, "stdout", lambda real: _ProcessOutput(real, monitor)),
+        (sys, "stderr", lambda real: _ProcessOutput(real, monitor)),
+        (logging.Logger, "callHandlers", lambda real: partialmethod(_log, real, monitor)),
+        # With a handler in place, an application's basicConfig() does nothing.
+        (logging.root, "handlers", lambda real: [*real] or [logging.lastResort]),
+        (Subscription, "_start", lambda real: partialmethod(_start_subscription, real, monitor)),
+        (asyncio, "all_tasks", lambda real: partial(_list_tasks, real)),
+        (asyncio, "as_completed", lambda real: partial(_start_in_order, real)),
+        (signal, "signal", lambda real: partial(_set_signal_handler, real)),
+    ]
+    with ExitStack() as stack:
+        for target, name, wrap in wrappers:
+            original = vars(target)[name]
+            stack.callback(setattr, target, name, original)
+            setattr(target, name, wrap(original))
+        stack.callback(logging.root.setLevel, logging.root.level)
+        logging.root.setLevel(min(logging.root.level, logging.INFO))
+        yield
+
+
+def _log(
+    logger: logging.Logger, real: Any, monitor: ScenarioMonitor, record: logging.LogRecord
+) -> None:
+    owner = OWNER.get()
+    if owner is None:
+        real(logger, record)
+        return
+    text = f"{record.levelname} {record.getMessage()}"
+    if record.exc_info and (error := record.exc_info[1]):
+        monitor.report_handled(error, owner)  # frameworks catch and log their handlers' errors
+        text += f" ({summarize_error(error)})"
+    monitor.timeline.record("log", owner.name, text)
+
+
+def _start_subscription(
+    subscription: Subscription, real: Any, monitor: ScenarioMonitor, error_cb: Any
+) -> None:
+    # nats-py passes a callback's exception to `error_cb`, which may ignore it.
+    async def report(error: Exception) -> None:
+        monitor.report_unhandled(error, OWNER.get())
+        await error_cb(error)
+
+    real(subscription, report if get_virtual_loop() else error_cb)
+
+
+def _list_tasks(real: Any, loop: asyncio.AbstractEventLoop | None = None) -> Any:
+    owner = OWNER.get()
+    return real(loop) if owner is None else {task for task in owner.tasks if not task.done()}
+
+
+def _start_in_order(real: Any, fs: Iterable[Any], **options: Any) -> Any:
+    # asyncio puts the coroutines in a set before it starts them.
+    if get_virtual_loop():
+        fs = [asyncio.ensure_future(awaitable) for awaitable in dict.fromkeys(fs)]
+    return real(fs, **options)
+
+
+def _set_signal_handler(real: Any, number: int, handler: Any) -> Any:
+    owner = OWNER.get()
+    if owner is None:
+        return real(number, handler)
+    previous = owner.signal_handlers.pop(number, None)
+    if callable(handler):
+        owner.signal_handlers[number] = partial(handler, number, None)
+    elif handler == signal.SIG_IGN:
+        owner.signal_handlers[number] = lambda: None
+    return getattr(previous, "func", signal.SIG_DFL)

@@ -1,0 +1,234 @@
+"""The `sim` object of a simulated test: it starts applications, injects faults and checks them."""
+
+import asyncio
+import inspect
+import linecache
+import math
+import pkgutil
+import re
+import sys
+import weakref
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from random import Random
+from types import TracebackType
+from typing import Any, TypeAlias
+
+from msgspec.structs import replace
+from nats.aio.client import Client
+
+from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.sim.application import ApplicationProcess
+from kvcore.sim.application_loop import OWNER, ApplicationLoop
+from kvcore.sim.nemesis import Fault, Nemesis, schedule_window, select_scenario_faults
+from kvcore.sim.simulation import Simulation
+from kvcore.testing.monitor import ScenarioMonitor
+
+Main: TypeAlias = Callable[..., Awaitable[object]] | str
+_SECONDS_PER_FAULT = 10
+
+
+class Scenario:
+    """One run of a test on a simulated cluster.
+
+    Attributes:
+        seed: Determines all randomness in the run.
+        cluster: The cluster, with the same methods as `Cluster.sim()`.
+        processes: The application processes, in the order in which they were spawned.
+        faults: The faults scheduled so far. Their times count only the `seconds` of
+            `inject_faults`, so the second of two 60-second calls covers 60 to 120.
+    """
+
+    def __init__(
+        self, simulation: Simulation, monitor: ScenarioMonitor, replay: Sequence[Fault] | None
+    ) -> None:
+        assert isinstance(simulation.loop, ApplicationLoop)
+        self.seed = simulation.seed
+        self.simulation = simulation
+        self.cluster = SimulatedCluster(simulation)
+        self.processes: list[ApplicationProcess] = []
+        self.faults: list[Fault] = []
+        self._loop = simulation.loop
+        self._monitor = monitor
+        self._replay = replay
+        self._fault_seconds = 0.0
+        self._applications: list[list[ApplicationProcess]] = []
+        self._spawn_counts: Counter[str] = Counter()
+
+    def __repr__(self) -> str:
+        return f"Scenario(seed={self.seed})"
+
+    @property
+    def current_process(self) -> ApplicationProcess | None:
+        """The process whose code is running, or None in the test itself."""
+        owner = OWNER.get()
+        return next((p for p in self.processes if owner and p.name == owner.name), None)
+
+    def time(self) -> float:
+        """Return the virtual seconds since the cluster started."""
+        return self._loop.time()
+
+    def log(self, text: object) -> None:
+        """Add a line to the timeline, under the name of the calling process."""
+        owner = OWNER.get()
+        self._monitor.timeline.record("log", owner.name if owner else "test", str(text))
+
+    async def connect(self, **options: Any) -> Client:
+        """Return a nats-py client that reconnects forever; see `Cluster.connect` for options."""
+        return await self.cluster.connect(**{"max_reconnect_attempts": -1, **options})
+
+    def spawn(
+        self, main: Main, *args: object, count: int = 1, name: str = "app"
+    ) -> list[ApplicationProcess]:
+        """Start processes that each run `main(*args)`, and return them.
+
+        A failed assertion in any task or callback fails the test. So does an unhandled NameError,
+        AttributeError, TypeError, ImportError or SyntaxError. After any other exception in `main`,
+        the process restarts, and the test fails only if it crashes from the start and never
+        recovers. The output of `print` and `logging` goes to the timeline.
+
+        Args:
+            main: An async function, or its name as "module:function".
+            *args: Its arguments, which all processes share.
+            count: The number of processes.
+            name: The prefix of their names: app1, app2 and so on.
+
+        Raises:
+            TypeError: `main` is not a function or the name of one.
+            ValueError: `count` or `name` is invalid.
+        """
+        if inspect.iscoroutine(main):
+            main.close()
+            raise TypeError("Pass the function without calling it: sim.spawn(main, *args).")
+        if not (callable(main) or (isinstance(main, str) and ":" in main)):
+            raise TypeError(f'main must be an async function or "module:function", not {main!r}.')
+        check_count("count", count, minimum=1)
+        start, record = partial(self._call_main, main, args), self._monitor.timeline.record
+        processes = [
+            ApplicationProcess(self._loop, process_name, start, record)
+            for process_name in self._allocate_names(name, count)
+        ]
+        self.processes += processes
+        self._applications.append(processes)
+        return list(processes)
+
+    def _allocate_names(self, prefix: str, count: int) -> list[str]:
+        if not re.fullmatch(r"[\w.-]+", prefix):
+            raise ValueError(f"name may contain letters, digits, '_', '.' and '-', not {prefix!r}.")
+        names = [f"{prefix}{self._spawn_counts[prefix] + number + 1}" for number in range(count)]
+        for taken in (*self.simulation.hosts, *(process.name for process in self.processes)):
+            if taken in names:
+                raise ValueError(f"The name {taken!r} is already in use. Choose another name.")
+        self._spawn_counts[prefix] += count
+        return names
+
+    def _call_main(self, main: Main, args: Sequence[object]) -> Awaitable[object]:
+        function = pkgutil.resolve_name(main) if isinstance(main, str) else main
+        awaitable: object = function(*args)
+        if not inspect.isawaitable(awaitable):
+            raise TypeError(f"{getattr(main, '__name__', main)} must be an async function.")
+        return awaitable
+
+    def always(self, predicate: Callable[[], object], message: str = "") -> None:
+        """Fail the test as soon as `predicate()` is false.
+
+        It is checked now, whenever an application suspends, every 0.1 s, and at the end.
+
+        Raises:
+            TypeError: `predicate` is not a function.
+
+        Example:
+            >>> sim.always(lambda: len(leaders) <= 1, "two leaders")
+        """
+        if not callable(predicate):
+            raise TypeError(f"Pass a function, as in sim.always(lambda: ...), not {predicate!r}.")
+        caller = sys._getframe(1)  # noqa: SLF001 - a violation is reported at the caller's line
+        origin = TracebackType(None, caller, caller.f_lasti, caller.f_lineno)
+        line = linecache.getline(caller.f_code.co_filename, caller.f_lineno).strip()
+        self._monitor.add_invariant(predicate, message or f"invariant violated: {line}", origin)
+
+    async def inject_faults(
+        self,
+        seconds: float = 60,
+        *,
+        faults: Sequence[str] | None = None,
+        count: int | None = None,
+        duration: tuple[float, float] = (0.5, 20),
+    ) -> None:
+        """Inject random faults, and return once `seconds` have passed and all are undone.
+
+        Server faults mostly target the leaders of the application's streams and buckets. Elections
+        and reconnects may still be in progress when this returns.
+
+        Args:
+            seconds: The virtual time during which faults occur.
+            faults: The names to choose from. The default is app-kill, app-terminate, app-pause,
+                app-partition, app-reset, crash, pause, isolate and step-down. Others, such as
+                power-cut, are described in `kvcore.sim.nemesis`.
+            count: The number of faults, by default one per 10 seconds. They may overlap.
+            duration: The shortest and longest duration of a fault, in seconds. The longest should
+                exceed your lease time. A fault is shortened to fit into `seconds`, but not below
+                the shortest duration.
+
+        Raises:
+            ValueError: An argument is invalid, or a fault does not apply to this scenario.
+        """
+        check_seconds("seconds", seconds)
+        _check_duration(duration)
+        count = math.ceil(seconds / _SECONDS_PER_FAULT) if count is None else count
+        check_count("count", count, minimum=0)
+        targets = [process.name for process in self.processes]
+        servers = len(self.simulation.hosts)
+        weights = select_scenario_faults(faults, servers, targets)
+        start = self._fault_seconds
+        end = self._fault_seconds = start + seconds
+        if self._replay is None:
+            rng = Random(f"{self.seed}/faults/{start}")
+            scheduled = schedule_window(
+                rng, count, weights, (start, end), duration, processes=targets
+            )
+        else:
+            scheduled = [fault for fault in self._replay if start <= fault.at < end]
+            select_scenario_faults([fault.name for fault in scheduled], servers, targets)
+        self.faults += scheduled
+        shifted = [replace(fault, at=fault.at - start) for fault in scheduled]
+        nemesis = Nemesis(self.simulation, "", shifted, processes=self.processes)
+        nemesis.on_inject = self._record_fault
+        await asyncio.gather(nemesis.run(), asyncio.sleep(seconds))
+
+    def _record_fault(self, name: str, server: str) -> None:
+        if name in ("step-down", "clock", "drift", "slow-links") or name.endswith("disk"):
+            self._monitor.timeline.record("fault", server, name)  # the trace reports the others
+
+    def check_applications_ran(self) -> None:
+        """Fail if an application never ran. `run_scenario` calls this after the test."""
+        for processes in self._applications:
+            self._monitor.check_application_ran(processes)
+
+    def release(self) -> None:
+        """Prepare for teardown. `run_scenario` calls this last."""
+        for process in self.processes:
+            process.release()
+        # Killed tasks are never freed. They refer to this object, and must not retain the cluster.
+        self.simulation = weakref.proxy(self.simulation)
+        self.cluster = weakref.proxy(self.cluster)
+
+
+def check_count(name: str, value: object, *, minimum: int) -> None:
+    """Raise ValueError unless the argument `name` is an integer of at least `minimum`."""
+    if not isinstance(value, int) or value < minimum:
+        raise ValueError(f"{name} must be an integer of at least {minimum}, not {value!r}.")
+
+
+def check_seconds(name: str, value: object) -> None:
+    """Raise ValueError unless the argument `name` is a positive, finite number."""
+    if not isinstance(value, int | float) or not 0 < value < math.inf:
+        raise ValueError(f"{name} must be a positive number of seconds, not {value!r}.")
+
+
+def _check_duration(duration: object) -> None:
+    match duration:
+        case (int() | float() as low, int() | float() as high) if 0 <= low <= high < math.inf:
+            return
+    raise ValueError(f"duration must be (shortest, longest) seconds, not {duration!r}.")
