@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from tests.bench import lessons, report, workloads
+from tests.bench import lessons, report, simulator, workloads
 from tests.support.require import find
 
 ROOT = Path(__file__).parents[2]
@@ -35,7 +35,7 @@ def parse_options(argv: Sequence[str]) -> argparse.Namespace:
     add_count(
         "--samples", default=500, help="requests per round (ten times as many for throughput)"
     )
-    add_count("--rounds", default=3, help="repetitions of each server measurement")
+    add_count("--rounds", default=3, help="repetitions of each server or simulator measurement")
     parser.add_argument("--update-page", action="store_true", help="rewrite docs/benchmarks.md")
     options = parser.parse_args(argv)
     if "operations" in options.sections and not find("nats-server"):
@@ -62,6 +62,8 @@ def main(argv: Sequence[str], root: Path = ROOT) -> None:
         print(f"Measuring {section}", file=sys.stderr)
         if section == "lessons":
             results[section] = lessons.find_slowest(options.lessons)
+        elif section == "simulator":
+            results[section] = simulator.measure_loads(seeds=options.rounds)
         else:
             results[section] = asyncio.run(measure_servers(section, options))
         if options.update_page:  # after each section, so that an interrupted run keeps its results

@@ -16,6 +16,7 @@ TITLES = {
     "keys": "Keys (kvcore R1)",
     "buckets": "Buckets (kvcore R3)",
     "lessons": "Lessons",
+    "simulator": "Simulator",
 }
 
 Columns = dict[str, dict[str, float | str]]  # by column heading, then by metric
@@ -76,8 +77,8 @@ def plot_scaling(panels: list[Axes], columns: Columns, xlabel: str) -> None:
 
 
 def save_figure(results: Results, path: Path) -> None:
-    """Plot one row of panels per section. Lesson timings appear only in the table."""
-    sections = [section for section in results if section != "lessons"]
+    """Plot one row of panels per server section. The other sections appear only in the table."""
+    sections = [section for section in results if section not in ("lessons", "simulator")]
     if not sections:
         return
     with style.context("kvcore.viz.course"):
