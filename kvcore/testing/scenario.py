@@ -22,8 +22,10 @@ from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.sim.application import ApplicationProcess
 from kvcore.sim.application_loop import OWNER, ApplicationLoop
 from kvcore.sim.nemesis import Fault, Nemesis, schedule_window, select_scenario_faults
+from kvcore.sim.operations import History
 from kvcore.sim.simulation import Simulation
 from kvcore.testing.monitor import ScenarioMonitor
+from kvcore.verify import wire_history
 
 Main: TypeAlias = Callable[..., Awaitable[object]] | str
 _SECONDS_PER_FAULT = 10
@@ -50,6 +52,7 @@ class Scenario:
         self.processes: list[ApplicationProcess] = []
         self.faults: list[Fault] = []
         self._loop = simulation.loop
+        self._loop.network.traffic.keep_everything()  # for `history`
         self._monitor = monitor
         self._replay = replay
         self._fault_seconds = 0.0
@@ -200,6 +203,31 @@ class Scenario:
     def _record_fault(self, name: str, server: str) -> None:
         if name in ("step-down", "clock", "drift", "slow-links") or name.endswith("disk"):
             self._monitor.timeline.record("fault", server, name)  # the trace reports the others
+
+    def history(self, bucket: str, direct_gets: bool = False) -> History:
+        """Return the key-value requests of all clients so far, with their outcomes.
+
+        Args:
+            bucket: The bucket's name.
+            direct_gets: Include direct gets, which NATS allows to be stale.
+
+        Example:
+            >>> sim.history("locks").to_frame()
+        """
+        return wire_history.derive_history(self.simulation, bucket, direct_gets=direct_gets)
+
+    def assert_linearizable(self, bucket: str, direct_gets: bool = False) -> None:
+        """Fail unless `history(bucket, direct_gets)` is linearizable.
+
+        This checks what the bucket returned, not what the application did with it. It allows for
+        timeouts, late writes, TTLs and purges. Watches and rejected requests are not checked.
+
+        Raises:
+            AssertionError: It is not linearizable. The message has a minimal counterexample.
+            UndecidableHistoryError: No operation succeeded, the search gave up, or the checker
+                does not model a change, such as deleting and recreating the bucket.
+        """
+        wire_history.assert_linearizable(self.simulation, bucket, direct_gets=direct_gets)
 
     def check_applications_ran(self) -> None:
         """Fail if an application never ran. `run_scenario` calls this after the test."""

@@ -1,0 +1,58 @@
+"""`sim.history` and `sim.assert_linearizable` cover the requests of application processes."""
+
+import asyncio
+from contextlib import suppress
+
+import nats
+import pytest
+
+from kvcore import limits
+from kvcore.testing.run import ScenarioOptions, run_scenario
+
+VALUE = bytes(limits.CLIENT_CHUNK_BYTES)  # too long for the default recording
+
+
+async def compete_for_lease():
+    client = await nats.connect(max_reconnect_attempts=-1)
+    kv = await client.jetstream().key_value("locks")
+    while True:
+        with suppress(nats.errors.Error):
+            revision = await kv.create("lease", VALUE)
+            await asyncio.sleep(1)
+            await kv.delete("lease", last=await kv.update("lease", VALUE, last=revision))
+        await asyncio.sleep(2)
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 10))]
+)
+def test_lease_history_is_linearizable_under_faults(seed):
+    async def scenario(sim):
+        client = await sim.connect()
+        await client.jetstream().create_key_value(bucket="locks", replicas=3, ttl=4)
+        sim.spawn(compete_for_lease, count=3)
+        await asyncio.sleep(1)
+        await sim.inject_faults(seconds=40, count=10, duration=(1, 8))
+        sim.assert_linearizable("locks")
+        operations = sim.history("locks").operations
+        assert {operation.client for operation in operations} == {"app1", "app2", "app3"}
+        assert operations[0].value == VALUE
+
+    assert run_scenario(scenario, seed).error is None
+
+
+def test_detects_acknowledged_write_lost_in_power_cut():
+    async def scenario(sim):
+        kv = await (await sim.connect()).jetstream().create_key_value(bucket="b")
+        await asyncio.sleep(limits.SYNC_INTERVAL_NS / limits.SECOND_NS + 1)
+        for _ in range(20):
+            await kv.put("k", b"same")
+        await sim.cluster.power_cut("n1")
+        await sim.cluster.restart("n1")
+        kv = await (await sim.connect()).jetstream().key_value("b")
+        await kv.put("k", b"same")
+        sim.assert_linearizable("b")
+
+    error = run_scenario(scenario, 1, ScenarioOptions(servers=1)).error
+    assert isinstance(error, AssertionError)
+    assert "put k same" in str(error)
