@@ -10,6 +10,7 @@ dependencies:
   # the server and its command line
   - msgspec>=0.20,<0.24
   - rich>=13.9
+  - time-machine>=3
   - typer>=0.15
   - uvloop>=0.21
   # users with hashed passwords or nkeys

@@ -392,7 +392,8 @@ def _make_unsupported_method(feature: str) -> Callable[..., Any]:
     return reject
 
 
-def _list_unsupported_methods() -> Iterator[tuple[str, str]]:
+def list_unsupported_methods() -> Iterator[tuple[str, str]]:
+    """Yield each event-loop method that needs real I/O, with the name of its feature."""
     sockets = "add_reader remove_reader add_writer remove_writer sock_recv sock_recv_into"
     sockets += " sock_recvfrom sock_recvfrom_into sock_sendto sock_sendall sock_connect"
     sockets += " sock_accept sock_sendfile create_unix_connection create_unix_server"
@@ -406,5 +407,5 @@ def _list_unsupported_methods() -> Iterator[tuple[str, str]]:
     yield "start_tls", "TLS"
 
 
-for _name, _feature in _list_unsupported_methods():
+for _name, _feature in list_unsupported_methods():
     setattr(VirtualLoop, _name, _make_unsupported_method(_feature))

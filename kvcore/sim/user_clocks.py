@@ -16,7 +16,7 @@ from typing import Any
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.sim.coroutine_stack import is_library_file
 from kvcore.sim.errors import SimulationStalled
-from kvcore.sim.loop import get_virtual_loop
+from kvcore.sim.loop import VirtualLoop, get_virtual_loop
 
 _MAX_READS_PER_INSTANT = 100_000
 # Packages can live outside this environment, and timeit reads the clock from generated code.
@@ -24,11 +24,12 @@ _REAL_TIME_MARKERS = ("site-packages", "dist-packages", "<timeit-src>", "<magic-
 
 
 @cache
-def _is_user_file(filename: str) -> bool:
+def is_user_file(filename: str) -> bool:
+    """Return whether a file is outside Python, kvcore and all installed packages."""
     return not (is_library_file(filename) or any(part in filename for part in _REAL_TIME_MARKERS))
 
 
-class _UserClock:
+class UserClock:
     """A clock function. Like the built-in, it does not become a method when a class stores it."""
 
     def __init__(self, real: Callable[[], float]) -> None:
@@ -40,8 +41,12 @@ class _UserClock:
 
     def __call__(self) -> float:
         loop = get_virtual_loop()
-        if loop is None or not _is_user_file(sys._getframe(1).f_code.co_filename):  # noqa: SLF001
+        if loop is None or not is_user_file(sys._getframe(1).f_code.co_filename):  # noqa: SLF001
             return self._real()
+        return self.read_virtual(loop)
+
+    def read_virtual(self, loop: VirtualLoop) -> float:
+        """Return the time since the loop started, in the unit of the real function."""
         self._detect_busy_wait(loop.elapsed)
         return loop.read_clock() if self._returns_ns else loop.read_clock() / SECOND_NS
 
@@ -56,8 +61,8 @@ class _UserClock:
             )
 
 
-_REPLACEMENTS: dict[object, _UserClock] = {
-    real: _UserClock(real)
+_REPLACEMENTS: dict[object, UserClock] = {
+    real: UserClock(real)
     for real in (time.monotonic, time.monotonic_ns, time.perf_counter, time.perf_counter_ns)
 }
 
@@ -89,5 +94,5 @@ def _find_user_namespaces() -> Iterator[dict[str, Any]]:
     for module in list(sys.modules.values()):
         # Reading an attribute of a subclass can trigger a lazy import.
         namespace = vars(module) if type(module) is ModuleType else {}
-        if (file := namespace.get("__file__")) and _is_user_file(file):
+        if (file := namespace.get("__file__")) and is_user_file(file):
             yield namespace

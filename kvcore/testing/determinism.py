@@ -1,0 +1,89 @@
+"""Make an unmodified application's clocks, randomness and thread offloading deterministic.
+
+These still vary between runs: generators and IDs that a module creates on import (unless it is
+re-imported), clocks and randomness inside extension modules, and the order of sets whose members
+are hashed by address. The order of a set of strings depends on PYTHONHASHSEED.
+"""
+
+import asyncio
+import importlib
+import os
+import random
+import time
+import uuid
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from kvcore.sim.application_loop import OWNER, ApplicationLoop
+from kvcore.testing.bindings import Namespace
+from kvcore.testing.clocks import patch_clocks
+from kvcore.testing.guards import ErrorCallback, install_guards
+from kvcore.testing.interception import CallRouter, route_calls
+from kvcore.testing.reimport import import_originals
+
+_FIRST_PID = 5_000_000  # above the kernel's limit, so it never names a real process
+_MAC_ADDRESS = 0x02_00_00_00_00_01
+
+
+@contextmanager
+def patch_environment(
+    loop: ApplicationLoop,
+    seed: int,
+    on_error: ErrorCallback,
+    reimport: Sequence[str] = (),
+    namespaces: Iterable[Namespace] = (),
+) -> Iterator[None]:
+    """Patch the standard library for the application code on `loop`, and restore it afterward.
+
+    Args:
+        loop: Provides the virtual time.
+        seed: Determines all random values.
+        on_error: Called when the application does something that cannot be simulated.
+        reimport: The packages of which each process gets its own copy.
+        namespaces: The globals of application code that may not be in `sys.modules`.
+    """
+    import_originals(reimport)
+    with route_calls(loop, reimport, namespaces) as router:
+        _patch_anyio(router)
+        _patch_randomness(router, seed)
+        _patch_process_ids(router)
+        patch_clocks(router)
+        router.intercept(time, "sleep", loop.sleep_blocking)
+        install_guards(router, on_error)
+        yield
+
+
+def _patch_randomness(router: CallRouter, seed: int) -> None:
+    entropy, real_seed = random.Random(f"{seed}/entropy"), random.Random.seed
+
+    def seed_generator(generator: random.Random, a: Any = None, version: int = 2) -> None:
+        real_seed(generator, entropy.getrandbits(128) if a is None else a, version)
+
+    router.callback(random.setstate, random.getstate())
+    random.seed(f"{seed}/random")
+    router.intercept(random, "seed", seed_generator.__get__(vars(random)["_inst"]))
+    router.intercept(random.Random, "seed", seed_generator)
+    router.intercept(random, "_urandom", entropy.randbytes)  # `secrets` and `SystemRandom`
+    router.intercept(os, "urandom", entropy.randbytes)
+    router.intercept(uuid, "getnode", lambda: _MAC_ADDRESS)
+    # Time-based UUIDs would come from libuuid, or continue from the previous run's timestamp.
+    for name in list(vars(uuid)):
+        if name.startswith(("_generate_time_safe", "_last_timestamp")):
+            router.replace(uuid, name, None)
+
+
+def _patch_process_ids(router: CallRouter) -> None:
+    pids: dict[object, int] = {}
+    router.intercept(os, "getpid", lambda: pids.setdefault(OWNER.get(), _FIRST_PID + len(pids)))
+
+
+def _patch_anyio(router: CallRouter) -> None:
+    def run_sync_in_worker_thread(function: Callable[..., Any], args: Any, **_options: Any) -> Any:
+        return asyncio.to_thread(function, *args)
+
+    try:
+        backend = importlib.import_module("anyio._backends._asyncio").AsyncIOBackend
+    except (ImportError, AttributeError):  # anyio 4 is not installed
+        return
+    router.intercept(backend, "run_sync_in_worker_thread", run_sync_in_worker_thread)
