@@ -14,12 +14,14 @@ from contextvars import Context, ContextVar, copy_context
 from functools import partial
 from typing import Any, NoReturn
 
-from kvcore.limits import Nanos
+from kvcore.limits import SECOND_NS, Nanos
 from kvcore.sim.errors import NotSupportedError
 from kvcore.sim.loop import VirtualLoop, is_called_by_nats_py
 from kvcore.sim.runner import prevent_collection
 from kvcore.sim.transport import Transport
 
+_MAX_SLEEPS_WITHOUT_AWAIT = 10_000
+_OFFLOAD_SECONDS = 1e-4
 _RETRIEVAL_NS = 1000  # time for the code that awaits a failed task to retrieve its exception
 
 
@@ -31,6 +33,8 @@ class Incarnation:
         self.on_exit = on_exit
         self.is_paused = False
         self.is_dead = False
+        self.is_sleeping = False  # in `time.sleep`
+        self.swap_modules: Callable[[], None] = _ignore  # called before and after each callback
         self.tasks: dict[asyncio.Task[Any], None] = {}
         self.generators: weakref.WeakSet[AsyncGenerator[Any, Any]] = weakref.WeakSet()
         self.transports: list[Transport] = []
@@ -51,13 +55,19 @@ class _OwnedHandle(asyncio.Handle):
     def _run(self) -> None:
         owner = self._context[OWNER]
         assert owner is not None
-        if owner.is_paused or owner.is_dead:
+        if owner.is_paused or owner.is_dead or owner.is_sleeping:
             owner.deferred.append(self)
             return
+        slept = self._loop.slept
+        owner.swap_modules()
         try:
             super()._run()
         except SystemExit as error:
             owner.on_exit(error)
+        finally:
+            owner.swap_modules()
+        if self._loop.slept != slept:
+            self._loop.suspend_sleeper(owner, slept)
         self._loop.after_step()
 
 
@@ -128,6 +138,8 @@ class ApplicationLoop(VirtualLoop):
         after_step: Called after each callback of an application.
         on_error: Called with an exception that no code handles, and the owner that raised it.
         on_task_error: Called with the exception of any application task, even if it is handled.
+        describe_caller: Returns the application's current line, for error messages.
+        slept: The nanoseconds that `sleep_blocking` has added to the clock.
     """
 
     def __init__(self, seed: int | str = 0) -> None:
@@ -137,6 +149,10 @@ class ApplicationLoop(VirtualLoop):
         self.after_step: Callable[[], None] = _ignore
         self.on_error: Callable[[BaseException, Incarnation | None], None] = _ignore
         self.on_task_error: Callable[[BaseException, Incarnation], None] = _ignore
+        self.describe_caller: Callable[[], str] = str
+        self.slept: Nanos = 0
+        self._sleep_count = 0
+        self._sleeps_started_at: Nanos = 0
         self._unowned = copy_context()
         self._dead: list[Incarnation] = []
         self._owned_transports: list[Transport] = []
@@ -220,6 +236,55 @@ class ApplicationLoop(VirtualLoop):
         dead = {task for owner in self._dead for task in owner.tasks}
         return [task for task in super().unfinished() if task not in dead]
 
+    # Blocking calls. Synchronous code can't be suspended, so it runs ahead: `time.sleep` advances
+    # the clock at once. When the code returns, the clock is rewound, and only the sleeper waits.
+
+    def sleep_blocking(self, seconds: float) -> None:
+        """Simulate `time.sleep`. In the test itself, this blocks the whole simulation.
+
+        Raises:
+            NotSupportedError: The code keeps sleeping without an await.
+            ValueError: `seconds` is negative.
+        """
+        if seconds < 0:
+            raise ValueError("sleep length must be non-negative")
+        start = self.elapsed - self.slept
+        self._sleep_count = self._sleep_count + 1 if start == self._sleeps_started_at else 1
+        self._sleeps_started_at = start
+        if self._sleep_count > _MAX_SLEEPS_WITHOUT_AWAIT:
+            error = NotSupportedError(
+                f"A simulated application can't poll with time.sleep(){self.describe_caller()}, "
+                "because nothing else runs until it returns. Use `await asyncio.sleep()`."
+            )
+            self.on_error(error, OWNER.get())
+            raise error
+        self.slept += round(seconds * SECOND_NS)
+        self.elapsed = start + self.slept
+
+    def suspend_sleeper(self, owner: Incarnation, slept_before: Nanos) -> None:
+        """Rewind the clock after a callback that slept, and suspend its process for that long."""
+
+        def wake() -> None:
+            owner.is_sleeping = False
+            self._requeue_deferred(owner)
+
+        owner.is_sleeping = True
+        self.at(self.now, wake)
+        self._rewind_sleeps(slept_before)
+
+    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override]
+        """Run the function immediately, and deliver its result after the time that it slept."""
+        slept, future = self.slept, self.create_future()
+        job = super().run_in_executor(executor, func, *args)
+        # Code that offloads in a loop must let time pass, as the handoff to a real thread does.
+        self.call_later(_OFFLOAD_SECONDS, _copy_outcome, job, future)
+        self._rewind_sleeps(slept)
+        return future
+
+    def _rewind_sleeps(self, slept_before: Nanos) -> None:
+        self.elapsed -= self.slept - slept_before
+        self.slept = slept_before
+
     # Process control.
 
     def kill(self, owner: Incarnation) -> None:
@@ -235,6 +300,9 @@ class ApplicationLoop(VirtualLoop):
     def resume(self, owner: Incarnation) -> None:
         """Run the callbacks that became due while an owner was paused."""
         owner.is_paused = False
+        self._requeue_deferred(owner)
+
+    def _requeue_deferred(self, owner: Incarnation) -> None:
         self._ready.extendleft(reversed(owner.deferred))  # type: ignore[attr-defined]
         owner.deferred.clear()
 
@@ -326,12 +394,22 @@ class ApplicationLoop(VirtualLoop):
 
     def _reject(self, action: str) -> NoReturn:
         error = NotSupportedError(
-            f"A simulated application can't {action}: only plain NATS connections are simulated. "
+            f"A simulated application can't {action}{self.describe_caller()}: "
+            "only plain NATS connections are simulated. "
             "Disable that part in the test, or replace it with an in-memory fake."
         )
         if owner := OWNER.get():
             self.on_error(error, owner)  # a retry loop must not hide it
         raise error
+
+
+def _copy_outcome(source: asyncio.Future[Any], target: asyncio.Future[Any]) -> None:
+    if target.cancelled():
+        return
+    if error := source.exception():
+        target.set_exception(error)
+    else:
+        target.set_result(source.result())
 
 
 def _retrieve_exception(task: asyncio.Task[Any]) -> None:

@@ -40,6 +40,7 @@ class UserClock:
         self._reads = 0
 
     def __call__(self) -> float:
+        """Return virtual time to user code, and real time to other callers."""
         loop = get_virtual_loop()
         if loop is None or not is_user_file(sys._getframe(1).f_code.co_filename):  # noqa: SLF001
             return self._real()

@@ -4,7 +4,7 @@ time-machine patches the wall clock inside the interpreter, which covers every w
 that extension is unavailable, as in a browser, the functions and the `datetime` class are replaced.
 """
 
-import datetime as datetime_module
+import datetime as dt
 import sys
 import time
 from collections.abc import Callable
@@ -50,7 +50,7 @@ def _replace_wall_clock(router: CallRouter, read_ns: Callable[[], Nanos]) -> Non
     router.intercept(time, "time", lambda: read_ns() / SECOND_NS)
     for name in ("gmtime", "localtime"):
         router.intercept(time, name, partial(convert, getattr(time, name)))
-    router.replace(datetime_module, "datetime", _VirtualDatetime)
+    router.replace(dt, "datetime", _VirtualDatetime)
 
 
 class _VirtualDatetimeType(type):

@@ -4,11 +4,11 @@ They would run in real time, outside the simulation, and make a run impossible t
 """
 
 import asyncio
+import inspect
 import linecache
 import os
 import socket
 import subprocess
-import inspect
 import threading
 from collections.abc import Callable
 from functools import partial

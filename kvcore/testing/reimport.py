@@ -8,12 +8,14 @@ so a worker that is defined next to the test also uses the copies. The test keep
 
 import importlib
 import inspect
+import pkgutil
 import sys
 from collections.abc import Sequence
 from functools import partial
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
+from kvcore.sim.application_loop import OWNER
 from kvcore.testing.bindings import ValueBinding, bind_item, find_bindings, find_function_bindings
 
 
@@ -38,7 +40,22 @@ def import_originals(packages: Sequence[str]) -> None:
         importlib.import_module(name)
 
 
-class PackageCopies:
+def load_main(packages: Sequence[str], test: object, main: Any) -> Any:
+    """Import `packages` for the process that is starting, and return its copy of `main`.
+
+    Raises:
+        TypeError: `main` is a closure or a bound method that is tied to the original package.
+    """
+    owner = OWNER.get()
+    if packages and owner is not None:
+        copies = _PackageCopies(packages)
+        owner.swap_modules = copies.swap
+        copies.swap()
+        main = copies.load(main, test)
+    return pkgutil.resolve_name(main) if isinstance(main, str) else main
+
+
+class _PackageCopies:
     """The private modules of one process, from its start until it exits."""
 
     def __init__(self, packages: Sequence[str]) -> None:
@@ -70,7 +87,9 @@ class PackageCopies:
             )
         return copy
 
-    def _redirect_imports(self, function: FunctionType, origins: dict[int, tuple[str, str]]) -> None:
+    def _redirect_imports(
+        self, function: FunctionType, origins: dict[int, tuple[str, str]]
+    ) -> None:
         def matches(value: object) -> bool:
             return id(value) in origins
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, TypeAlias
 
 from kvcore.sim.application_loop import ApplicationLoop
@@ -18,8 +18,10 @@ from kvcore.sim.nemesis import Fault, read_faults
 from kvcore.sim.profiles import ProfileName, get_profile
 from kvcore.sim.simulation import Simulation
 from kvcore.structs import FrozenStruct
+from kvcore.testing.determinism import patch_environment
 from kvcore.testing.monitor import ScenarioMonitor
 from kvcore.testing.process_patches import patch_process_state
+from kvcore.testing.reimport import load_main, unwrap_function
 from kvcore.testing.scenario import Scenario, check_count, check_seconds
 from kvcore.testing.timeline import TimelineEntry
 
@@ -106,13 +108,17 @@ def run_scenario(
     loop.stall_cpu_ns = math.inf  # the outcome must not depend on the machine's speed
     monitor = ScenarioMonitor(loop)
     with ExitStack() as stack:
+        namespace = getattr(unwrap_function(test), "__globals__", {})
+        stack.enter_context(
+            patch_environment(loop, seed, monitor.fail, options.reimport, [namespace])
+        )
         stack.enter_context(patch_process_state(monitor))
         simulation = stack.enter_context(
             Simulation(options.servers, seed, like=options.like, loop=loop)
         )
         loop.server_addresses = [(name, h.config.port) for name, h in simulation.hosts.items()]
         simulation.records.on_event = monitor.timeline.record_trace
-        scenario = Scenario(simulation, monitor, replay)
+        scenario = Scenario(simulation, monitor, replay, partial(load_main, options.reimport, test))
         stack.callback(scenario.release)
         stack.callback(monitor.end)
         try:

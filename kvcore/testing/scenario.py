@@ -4,7 +4,6 @@ import asyncio
 import inspect
 import linecache
 import math
-import pkgutil
 import re
 import sys
 import weakref
@@ -43,7 +42,11 @@ class Scenario:
     """
 
     def __init__(
-        self, simulation: Simulation, monitor: ScenarioMonitor, replay: Sequence[Fault] | None
+        self,
+        simulation: Simulation,
+        monitor: ScenarioMonitor,
+        replay: Sequence[Fault] | None,
+        load_main: Callable[[Main], Callable[..., object]],
     ) -> None:
         assert isinstance(simulation.loop, ApplicationLoop)
         self.seed = simulation.seed
@@ -55,6 +58,7 @@ class Scenario:
         self._loop.network.traffic.keep_everything()  # for `history`
         self._monitor = monitor
         self._replay = replay
+        self._load_main = load_main
         self._fault_seconds = 0.0
         self._applications: list[list[ApplicationProcess]] = []
         self._spawn_counts: Counter[str] = Counter()
@@ -127,7 +131,7 @@ class Scenario:
         return names
 
     def _call_main(self, main: Main, args: Sequence[object]) -> Awaitable[object]:
-        function = pkgutil.resolve_name(main) if isinstance(main, str) else main
+        function = self._load_main(main)
         awaitable: object = function(*args)
         if not inspect.isawaitable(awaitable):
             raise TypeError(f"{getattr(main, '__name__', main)} must be an async function.")

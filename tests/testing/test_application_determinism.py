@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-import datetime as datetime_module
+import datetime as dt
 import importlib
 import os
 import queue
@@ -87,7 +87,7 @@ class StampedJob:
 
 
 def read_clocks(default=time.monotonic, *, keyword=time.time):
-    dates = [datetime.now(UTC), datetime_module.datetime.now(UTC)]
+    dates = [datetime.now(UTC), dt.datetime.now(UTC)]
     assert all(isinstance(date, datetime) for date in dates)
     wall = [time.time(), wall_time(), keyword(), *(date.timestamp() for date in dates)]
     job = StampedJob()
@@ -187,7 +187,7 @@ def test_offloading_returns_results_and_errors(offload):
 def test_everything_is_restored_after_an_interrupt(platform):
     def snapshot():
         owners = (time, os, random, uuid, socket.socket, threading.Thread, random.Random)
-        attributes = [dict(vars(owner)) for owner in (*owners, datetime_module, StampedJob)]
+        attributes = [dict(vars(owner)) for owner in (*owners, dt, StampedJob)]
         return attributes, dict(globals()), read_clocks.__defaults__, random.getstate()
 
     async def test(sim):
