@@ -32,7 +32,7 @@ def describe_wait(coroutine: Any) -> str:
     """
     line = ""
     callee = ""
-    for frame, name in _walk_await_chain(coroutine):
+    for frame, name in walk_await_chain(coroutine):
         if is_library_file(frame.f_code.co_filename):
             callee = callee if name.startswith("_") else name
         else:
@@ -77,7 +77,8 @@ def report_client_error(error: BaseException) -> None:
         asyncio.get_running_loop().call_exception_handler(context)
 
 
-def _walk_await_chain(awaitable: Any) -> Iterator[tuple[FrameType, str]]:
+def walk_await_chain(awaitable: Any) -> Iterator[tuple[FrameType, str]]:
+    """Yield the frame and name of a suspended coroutine and of each one that it awaits."""
     for _ in range(100):
         frame = None
         for prefix in ("cr", "gi", "ag"):

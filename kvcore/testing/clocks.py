@@ -4,6 +4,7 @@ time-machine patches the wall clock inside the interpreter, which covers every w
 that extension is unavailable, as in a browser, the functions and the `datetime` class are replaced.
 """
 
+import copyreg
 import datetime as dt
 import sys
 import time
@@ -46,11 +47,18 @@ def _replace_wall_clock(router: CallRouter, read_ns: Callable[[], Nanos]) -> Non
     def convert(real: Callable[[float], object], seconds: float | None = None) -> object:
         return real(read_ns() / SECOND_NS if seconds is None else seconds)
 
+    def format_time(real: Callable[..., str], pattern: str, moment: object = None) -> str:
+        return real(pattern, moment or convert(time.localtime))
+
+    router.intercept(time, "strftime", partial(format_time, time.strftime))
     router.intercept(time, "time_ns", read_ns)
     router.intercept(time, "time", lambda: read_ns() / SECOND_NS)
     for name in ("gmtime", "localtime"):
         router.intercept(time, name, partial(convert, getattr(time, name)))
     router.replace(dt, "datetime", _VirtualDatetime)
+    # pickle looks a class up by name, and would reject the original.
+    copyreg.pickle(datetime, lambda value: (_VirtualDatetime, tuple(value.__reduce_ex__(4)[1])))
+    router.callback(copyreg.dispatch_table.pop, datetime, None)
 
 
 class _VirtualDatetimeType(type):
@@ -75,4 +83,5 @@ class _VirtualDatetime(datetime, metaclass=_VirtualDatetimeType):
 
 def _read_callers_time() -> float:
     router = find_router(sys._getframe(2))  # noqa: SLF001
-    return float(router.substitutes[time, "time"]()) if router else time.time()
+    now: Nanos = router.substitutes[time, "time_ns"]() if router else time.time_ns()
+    return now // 1000 / 1_000_000  # truncated to microseconds, as in `datetime.now`

@@ -13,8 +13,10 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from multiprocessing.process import BaseProcess
+from types import FrameType
 from typing import NoReturn
 
+from kvcore.sim.coroutine_stack import walk_await_chain
 from kvcore.sim.errors import NotSupportedError
 from kvcore.sim.loop import VirtualLoop, list_unsupported_methods
 from kvcore.sim.user_clocks import is_user_file
@@ -83,12 +85,24 @@ def _reject_call(
     raise error
 
 
-def _describe_caller(router: CallRouter) -> str:
+def _find_calling_frames(router: CallRouter) -> list[FrameType]:
     caller = inspect.currentframe()
-    while not (frames := router.find_application_frames(caller)):
-        if caller is None or caller.f_code.co_qualname == "Handle._run":
-            return ""  # the standard library makes the call in a task of its own
+    while caller is not None and caller.f_code.co_qualname != "Handle._run":
+        if frames := router.find_application_frames(caller):
+            return frames
         caller = caller.f_back
+    # In Python 3.11, `wait_for` moves the call to a task of its own.
+    current = asyncio.current_task(router.loop)
+    for task in router.loop.unfinished():
+        frames = [frame for frame, _ in walk_await_chain(task.get_coro())]
+        if current and frames and frames.pop().f_locals.get("fut") is current:
+            return frames[::-1]
+    return []
+
+
+def _describe_caller(router: CallRouter) -> str:
+    if not (frames := _find_calling_frames(router)):
+        return ""
     frame = next((each for each in frames if is_user_file(each.f_code.co_filename)), frames[0])
     file, line = frame.f_code.co_filename, frame.f_lineno
     library = "" if frame is frames[0] else f", through {frames[0].f_globals.get('__name__')}"

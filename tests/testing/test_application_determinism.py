@@ -5,6 +5,7 @@ import contextlib
 import datetime as dt
 import importlib
 import os
+import pickle
 import queue
 import random
 import secrets
@@ -100,6 +101,9 @@ def test_clocks_follow_virtual_time(platform):
         await asyncio.sleep(10)
         assert read_clocks() == pytest.approx([sim.time()] * 10, abs=1e-3)
         assert time.gmtime()[:3] == (2026, 1, 1)
+        now = datetime.now(UTC)
+        assert time.strftime("%F %R") == now.astimezone().strftime("%F %R")
+        assert pickle.loads(pickle.dumps(now)) == now
 
     run(test)
 
@@ -252,6 +256,15 @@ def test_guard_names_the_line_that_called_a_library(install):
         await shop.ship()
 
     with pytest.raises(NotSupportedError, match=r"await shop\.ship"):
+        run_application(main)
+
+
+def test_guard_names_the_line_that_connects_to_a_database():
+    async def main():
+        with contextlib.suppress(Exception):
+            await asyncio.wait_for(asyncio.open_connection("db", 5432), 3)
+
+    with pytest.raises(NotSupportedError, match=r"await asyncio\.wait_for"):
         run_application(main)
 
 
