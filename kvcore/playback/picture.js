@@ -93,16 +93,24 @@ class Picture {
     return places;
   }
 
-  // Return as many of the most recently active clients as fit.
+  // Return as many of the most recently active clients as fit. Application processes come first.
   clientNames() {
-    const { clients = {}, operations = {} } = this.playback.state;
+    const { processes = {}, operations = {} } = this.playback.state;
+    const clients = { ...processes, ...this.playback.state.clients };
     const last = {};
     for (const [number, { client }] of Object.entries(operations)) last[client] = Math.max(last[client] ?? 0, number);
-    const latest = Object.keys(clients).sort((a, b) => last[b] - last[a]);
+    const rank = (name) => (this.processFaults(name) ? 2 : Number(name in processes));
+    const latest = Object.keys(clients).sort((a, b) => rank(b) - rank(a) || last[b] - last[a]);
     const shown = latest.slice(0, Math.max(1, Math.floor(this.sceneWidth / CLIENT_WIDTH)));
     this.hiddenClients = latest.length - shown.length;
-    const left = (name) => this.places?.[clients[name].server]?.x ?? 0;
+    const left = (name) => (name in processes ? -1 : (this.places?.[clients[name].server]?.x ?? 0));
     return Object.keys(clients).filter((name) => shown.includes(name)).sort((a, b) => left(a) - left(b));
+  }
+
+  // Describe what is wrong with an application process, such as "paused, partitioned".
+  processFaults(name) {
+    const { state = "up", isPartitioned } = this.playback.state.processes?.[name] ?? {};
+    return [state !== "up" && state, isPartitioned && "partitioned"].filter(Boolean).join(", ");
   }
 
   renderScene() {
@@ -111,7 +119,7 @@ class Picture {
     servers.forEach((one, index) => {
       for (const other of servers.slice(index + 1)) links.push(this.link(one, other));
     });
-    const clients = this.clientNames().map((name) => [name, this.playback.state.clients[name]]);
+    const clients = this.clientNames().map((name) => [name, this.playback.state.clients?.[name] ?? {}]);
     return [
       ...links,
       ...clients.map(([name, client]) => this.wire(name, client)),
@@ -149,7 +157,7 @@ class Picture {
   wire(name, { server }) {
     const [a, b] = [this.places[name], this.places[server]];
     if (!b || this.playback.state.machines?.[server]?.state !== "up") return `<g data-of="${escaped(name)}"></g>`;
-    const isCut = this.isCut(name, server);
+    const isCut = this.isCut(name, server) || this.processFaults(name);
     return `<line x1="${a.x}" y1="${a.y + 46}" x2="${b.x}" y2="${b.y}" class="${isCut ? "lost-edge" : "client-edge"} dotted thin"/>`;
   }
 
@@ -227,9 +235,13 @@ class Picture {
         <text x="${x}" y="${top + 12.5}" text-anchor="middle" class="small ${color}">${escaped(line)}</text></g>`;
     });
     const open = own.filter((call) => call.outcome === "unknown").length;
-    const description = `${name} is a client; its last request went to ${server}. ${open ? `The outcome of ${open} of its calls is unknown: no reply arrived in time.` : "All its calls were answered."}`;
+    const isProcess = Boolean(this.playback.state.processes?.[name]);
+    const faults = this.processFaults(name);
+    const title = faults ? `× ${name}: ${faults}` : isProcess || name.startsWith("client") ? name : `client ${name}`;
+    const role = isProcess ? `an application process (${faults || "running"})` : "a client";
+    const description = `${name} is ${role}${server ? `; its last request went to ${server}` : ""}. ${open ? `The outcome of ${open} of its calls is unknown: no reply arrived in time.` : "All its calls were answered."}`;
     return `<g ${this.buttonAttributes(`client ${name}`, description)}>
-      <text x="${x}" y="${y}" text-anchor="middle" class="bold client">${escaped(name.startsWith("client") ? name : `client ${name}`)}</text>${calls.join("")}</g>`;
+      <text x="${x}" y="${y}" text-anchor="middle" class="bold ${faults ? "lost" : "client"}">${escaped(title)}</text>${calls.join("")}</g>`;
   }
 
   // Animate messages, heartbeats and timers between events.

@@ -3,7 +3,7 @@
 // `live` (live.js) is set while the cluster is running. Without it, the player only replays.
 
 const FAULTS = ["fault", "loss"];
-const JUMPS = { election: ["timeout", "refused VoteReply", "election"], commit: ["commit", "stored"], "fault or loss": FAULTS };
+const JUMPS = { election: ["timeout", "refused VoteReply", "election"], commit: ["commit", "stored"], "fault or loss": FAULTS, "log line": ["log"] };
 const MARKS = { heal: ["✓", "follower"], start: ["✓", "follower"], commit: ["•", "leader"], stored: ["•", "leader"], timeout: ["○", "candidate"], "refused VoteReply": ["⊘", "candidate"], fault: ["×", "lost"], loss: ["×", "lost"] };
 const SPEEDS = [[0.25, "¼"], [0.5, "½"], [1, "1"], [2, "2"], [4, "4"], [10, "10"]];
 const HALF_SECOND = 500_000; // µs, like all times in a recording
@@ -56,7 +56,8 @@ export class Player {
     const speeds = SPEEDS.map(
       ([value, name]) => `<option value="${value}" ${value === 1 ? "selected" : ""}>${name}×</option>`,
     );
-    const jumps = Object.keys(JUMPS).map((name) => `<button data-jump="${name}">${name}</button>`);
+    const hasLogLines = this.playback.recording.events.some((event) => event.kind === "log");
+    const jumps = Object.keys(JUMPS).filter((name) => hasLogLines || name !== "log line").map((name) => `<button data-jump="${name}">${name}</button>`);
     this.root.classList.add("kv", "kv-player");
     this.root.tabIndex = 0;
     this.root.setAttribute("role", "group");

@@ -2,6 +2,7 @@
 
     machines    {"n1": {"state": "up"}}
     clients     {"app": {"server": "n1"}}
+    processes   {"app1": {"state": "paused", "isPartitioned": true}}    simulated applications
     operations  {"4": {"client": "app", "text": "puts a=1", "outcome": "unknown", "answer": ""}}
     partition   {"n1": {"n2": true}}            nothing passes between these two
     cuts        {"n1": {"n2": true}}            what n1 sends to n2 is lost

@@ -36,3 +36,19 @@ def remove_unneeded(
                 start += size
         size //= 2
     return items, failure
+
+
+def lower_number(
+    value: float, minimum: float, still_fails: Callable[[float], bool], *, attempts: int = 5
+) -> float:
+    """Return the lowest failing value found by trying `minimum`, then bisecting in whole units."""
+    candidate = passing = minimum
+    for _ in range(attempts if minimum < value else 0):
+        if still_fails(candidate):
+            value = candidate
+        else:
+            passing = candidate
+        candidate = float(round((passing + value) / 2))
+        if not passing < candidate < value:
+            break
+    return value

@@ -17,6 +17,7 @@ from kvcore.playback.events import EventReader
 from kvcore.playback.page import render_page
 from kvcore.playback.state import build_table, state_after
 from kvcore.sim.views import META
+from kvcore.testing.failure import ScenarioFailure
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.viz.figure import has_widgets, show_html, show_widget
 
@@ -59,13 +60,16 @@ class ClusterPlayer:
 
 
 def player(
-    cluster: BaseCluster | FaultRunResult, bucket: str = "", *, since: Time | None = None
+    cluster: BaseCluster | FaultRunResult | ScenarioFailure,
+    bucket: str = "",
+    *,
+    since: Time | None = None,
 ) -> ClusterPlayer | LivePlayer | RunPlayer:
     """Return an interactive animation of a cluster, to display as a cell's last line.
 
     Args:
-        cluster: A cluster or a finished fault-injection run. Real servers show only their current
-            state. A fault-injection run opens at the violation, if there is one.
+        cluster: A cluster, a finished fault-injection run, or a failure from `find_failure`.
+            Real servers show only their current state. A failed run opens at the violation.
         bucket: The bucket to show first; by default, the busiest one.
         since: Start at this `cluster.time()`, in seconds (simulator only). By default the player
             opens at the present and includes recent history.
@@ -77,7 +81,7 @@ def player(
         >>> player(cluster, "flags")
         >>> player(cluster).save("run.html")  # plays offline
     """
-    if isinstance(cluster, FaultRunResult):
+    if isinstance(cluster, FaultRunResult | ScenarioFailure):
         return RunPlayer(cluster)
     if isinstance(cluster, RealCluster):
         return LivePlayer(cluster, bucket)

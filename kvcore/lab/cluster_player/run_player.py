@@ -6,7 +6,10 @@ from kvcore.lab.cluster_player.live_player import draw_cards
 from kvcore.limits import SECOND_NS
 from kvcore.playback.events import EventReader
 from kvcore.playback.page import render_page
+from kvcore.playback.recording import Recording
 from kvcore.playback.state import build_table, state_after
+from kvcore.testing.failure import ScenarioFailure
+from kvcore.testing.recording import record_scenario
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.viz.figure import has_widgets, show_html, show_widget
 
@@ -16,44 +19,53 @@ _LEAD_IN_NS = SECOND_NS  # lead-in before the first operation of a violation
 class RunPlayer:
     """A Jupyter display object for a fault-injection run, which opens at the violation."""
 
-    def __init__(self, outcome: FaultRunResult) -> None:
-        assert outcome.simulation is not None, "the run has not ended"
-        self._outcome, simulation = outcome, outcome.simulation
-        evidence = [
-            violation.operations for violation in outcome.violations if violation.operations
-        ]
-        operations = evidence[-1] if evidence else ()  # linearizability comes last
-        since = min((operation.began for operation in operations), default=0) - _LEAD_IN_NS
-        since = max(since, simulation.now - simulation.elapsed)
-        reader = EventReader(simulation, since, f"KV_{outcome.config.work.bucket}")
-        reader.read()
-        self._recording = recording = reader.recording
-        recording.events = [  # omit the shutdown at the end of the run
-            event for event in recording.events if event.kind != "fault" or event.at < recording.end
-        ]
-        if operations:
-            self._recording.shown = reader.microseconds(
-                max(operation.ended or operation.began for operation in operations)
-            )
+    def __init__(self, outcome: FaultRunResult | ScenarioFailure) -> None:
+        if isinstance(outcome, ScenarioFailure):
+            self._recording = record_scenario(outcome.result)
+            self._title = self._summary = outcome.title
+        else:
+            self._recording = _record_fault_run(outcome)
+            self._title = f"Seed {outcome.seed}: {', '.join(outcome.injected)}"
+            self._summary = str(outcome)
 
     def save(self, path: str | Path, title: str = "") -> None:
         """Save the run as a standalone HTML page."""
-        title = title or f"Seed {self._outcome.seed}: {', '.join(self._outcome.injected)}"
+        title = title or self._title
         Path(path).write_text(render_page(self._recording.part(), title), "utf-8")
 
     def __repr__(self) -> str:
         """Format the run's result, followed by a table of the final state."""
         recording = self._recording
         state = state_after((event.change for event in recording.events), recording.state)
-        return f"{self._outcome}\n{build_table(state, recording.group).text()}"
+        return f"{self._summary}\n{build_table(state, recording.shown_group).text()}"
 
     def _ipython_display_(self) -> None:
         recording = self._recording
         state = state_after((event.change for event in recording.events), recording.state)
-        still = draw_cards(state, recording.group).html()
+        still = draw_cards(state, recording.shown_group).html()
         if has_widgets():
             from kvcore.lab.cluster_player.widget import RecordedWidget
 
             show_widget(RecordedWidget(self._recording), still, repr(self))
         else:
             show_html(still, repr(self))
+
+
+def _record_fault_run(outcome: FaultRunResult) -> Recording:
+    assert outcome.simulation is not None, "the run has not ended"
+    simulation = outcome.simulation
+    evidence = [violation.operations for violation in outcome.violations if violation.operations]
+    operations = evidence[-1] if evidence else ()  # linearizability comes last
+    since = min((operation.began for operation in operations), default=0) - _LEAD_IN_NS
+    since = max(since, simulation.now - simulation.elapsed)
+    reader = EventReader(simulation, since, f"KV_{outcome.config.work.bucket}")
+    reader.read()
+    recording = reader.recording
+    recording.events = [  # omit the shutdown at the end of the run
+        event for event in recording.events if event.kind != "fault" or event.at < recording.end
+    ]
+    if operations:
+        recording.shown = reader.microseconds(
+            max(operation.ended or operation.began for operation in operations)
+        )
+    return recording

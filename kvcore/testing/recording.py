@@ -1,0 +1,55 @@
+"""Convert a scenario to a player recording that includes its application processes."""
+
+from kvcore.limits import PLAYED_RECORDS_COUNT
+from kvcore.playback.events import EventReader
+from kvcore.playback.recording import PlayerEvent, Recording
+from kvcore.playback.state import StatePatch
+from kvcore.testing.run import ScenarioResult
+from kvcore.testing.timeline import TimelineEntry
+
+_MAX_RECORDS = 3 * PLAYED_RECORDS_COUNT  # a failure can come a long time after its cause
+_SECOND_MICROS = 1_000_000
+_PROCESS_CHANGES: dict[str, tuple[str, StatePatch]] = {  # event kind and patch, by timeline text
+    "started": ("start", {"state": "up"}),
+    "restarted": ("start", {"state": "up"}),
+    "resumed": ("start", {"state": "up"}),
+    "paused": ("fault", {"state": "paused"}),
+    "killed": ("fault", {"state": "killed"}),
+    "crashed": ("fault", {"state": "crashed"}),
+    "received SIGTERM": ("fault", {"state": "terminated"}),
+    "exited": ("log", {"state": "exited"}),
+    "partitioned": ("fault", {"isPartitioned": True}),
+    "partition healed": ("heal", {"isPartitioned": None}),
+}
+
+
+def record_scenario(result: ScenarioResult) -> Recording:
+    """Return a recording that ends at the failure. A long run loses its earliest messages."""
+    simulation = result.simulation
+    since = simulation.records.start_of(_MAX_RECORDS) or simulation.now - simulation.elapsed
+    reader = EventReader(simulation, since)
+    reader.read()
+    recording = reader.recording
+    recording.shown = recording.end = int(result.timeline[-1].time * _SECOND_MICROS)
+    # The teardown crashes every server.
+    events = [event for event in recording.events if event.at < recording.end - 1]
+    traced = {(event.at + skew) for event in events if event.change for skew in (-1, 0, 1)}
+    for entry in result.timeline:
+        event = _convert_entry(entry, is_cluster=entry.source in (*simulation.hosts, "network"))
+        if event.at < recording.begin:
+            if entry.kind in ("fault", "process"):
+                event.at, event.text = recording.begin, f"At {entry.time:.3f} s, {event.text}"
+                events.append(event)
+        elif entry.source not in (*simulation.hosts, "network") or event.at not in traced:
+            events.append(event)
+    recording.events = sorted(events, key=lambda event: event.at)
+    return recording
+
+
+def _convert_entry(entry: TimelineEntry, *, is_cluster: bool) -> PlayerEvent:
+    kind = "fault" if entry.kind in ("fault", "failure") else "log"
+    event = PlayerEvent(int(entry.time * _SECOND_MICROS), kind, f"{entry.source}: {entry.text}")
+    if not is_cluster and entry.kind in ("fault", "process") and entry.text in _PROCESS_CHANGES:
+        event.kind, patch = _PROCESS_CHANGES[entry.text]
+        event.change = {"processes": {entry.source: patch}}
+    return event
