@@ -11,8 +11,9 @@ from kvcore.lessons import lessons
 pytestmark = pytest.mark.parametrize("path", lessons(), ids=lambda path: path.stem)
 
 # Without the blank lines, renderers treat the body as HTML instead of Markdown.
+# Without the <br>, the text after a closed fold looks like its body.
 FOLD = re.compile(
-    r"<details>\n<summary>[^\n]+</summary>\n\n(.+?)\n\n</details>(?:\n\n|$)", re.DOTALL
+    r"<details>\n<summary>[^\n]+</summary>\n\n(.+?)\n\n</details>(?:<br>\n\n|$)", re.DOTALL
 )
 
 
