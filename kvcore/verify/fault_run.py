@@ -170,9 +170,12 @@ class FaultRunResult(Struct):
     leader_after: float | None = None  # seconds from healing until a leader existed, if ever
     converged_after: float | None = None  # seconds until the replicas converged
     simulation: Simulation | None = None  # the finished simulation; `player(outcome)` replays it
+    error_seconds: float | None = None  # virtual time of the first uncaught error
 
-    def on_exception(self, _loop: AbstractEventLoop, context: dict[str, Any]) -> None:
+    def on_exception(self, loop: AbstractEventLoop, context: dict[str, Any]) -> None:
         """Record an uncaught event-loop error, usually a failed assertion, as a violation."""
+        if self.error_seconds is None:
+            self.error_seconds = loop.time()
         error = context.get("exception")
         if isinstance(error, CustomCodeError):
             self.violations.append(HistoryViolation("consensus", f"{context['message']}: {error}"))

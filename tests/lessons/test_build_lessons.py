@@ -9,7 +9,7 @@ from course.exercises.build5_raft import a_full_raft
 from course.exercises.build5_raft.experiments import NaiveRaft, save_class
 from course.exercises.build5_raft.fault_runs import hash_class, run_next_seeds
 from kvcore.jetstream.stream.kvcore_store import KvcoreStore
-from kvcore.lab import progress, progress_file
+from kvcore.lab import player, progress, progress_file
 from kvcore.lab.answers import right_answers
 from kvcore.lab.exercise import grade
 from kvcore.limits import MILLISECOND_NS
@@ -43,6 +43,8 @@ def test_score_resumes_and_resets_for_changed_class(capsys):
     assert run.violations
     again = run_next_seeds(NaiveRaft, 5)
     assert again.seed == 4
+    recording = player(run)._recording
+    assert run.faults[0].at * 1e6 < recording.shown < recording.end  # when the first server stops
     progress("b5")
     said = capsys.readouterr().out
     assert "b5: 3 of 1,000 runs survived; it fails in run 4" in said

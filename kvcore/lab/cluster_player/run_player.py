@@ -57,7 +57,8 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
     evidence = [violation.operations for violation in outcome.violations if violation.operations]
     operations = evidence[-1] if evidence else ()  # linearizability comes last
     since = min((operation.began for operation in operations), default=0) - _LEAD_IN_NS
-    since = max(since, simulation.now - simulation.elapsed)
+    start = simulation.now - simulation.elapsed
+    since = max(since, start)
     reader = EventReader(simulation, since, f"KV_{outcome.config.work.bucket}")
     reader.read()
     recording = reader.recording
@@ -68,4 +69,8 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
         recording.shown = reader.microseconds(
             max(operation.ended or operation.began for operation in operations)
         )
+    elif outcome.error_seconds is not None:
+        recording.shown = reader.microseconds(start + round(outcome.error_seconds * SECOND_NS))
+    elif outcome.violations:
+        recording.shown = recording.end
     return recording
