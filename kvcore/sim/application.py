@@ -10,13 +10,15 @@ from kvcore.limits import SECOND_NS
 from kvcore.sim.application_loop import ApplicationLoop, Incarnation
 
 _RESTART_NS = SECOND_NS
+_CLEANUP_SECONDS = 10.0  # a task may ignore cancellation
 
 
 class ApplicationProcess:
     """One instance of an application, with all its tasks, timers and connections.
 
     If its main function raises an exception, the process restarts after one second. If the function
-    returns, the process stays stopped. Signals to a stopped process have no effect.
+    returns, the process stays stopped. Either way, its other tasks are canceled first, as in
+    `asyncio.run`. Signals to a stopped process have no effect.
 
     Attributes:
         name: For example, "app1".
@@ -42,6 +44,7 @@ class ApplicationProcess:
         self._current: Incarnation | None = None
         self._restart_timer: asyncio.TimerHandle | None = None
         self._is_supervised = True
+        self._is_exiting = False
         self._started_at = 0.0
         self._past_uptimes: list[float] = []
         loop.network.client_names[name] = None
@@ -132,6 +135,7 @@ class ApplicationProcess:
     def _start(self) -> None:
         self._record("process", self.name, "restarted" if self.starts else "started")
         self.starts += 1
+        self._is_exiting = False
         self._is_supervised, self._started_at = True, self._loop.time()
         owner = self._current = Incarnation(self.name, partial(self._exit, self.starts))
         task = self._loop.create_task(self._run(), context=owner.context)
@@ -147,19 +151,26 @@ class ApplicationProcess:
             owner.on_exit(task.exception())
 
     def _exit(self, start: int, error: BaseException | None) -> None:
-        if self._current is None or start != self.starts:
-            return
         owner = self._current
-        self._stop()
-        if error is None or (isinstance(error, SystemExit) and not error.code):
-            self.has_finished = True
-            self._record("process", self.name, "exited")
+        if owner is None or start != self.starts or self._is_exiting:
             return
-        self.crashes.append((self._loop.time(), error))
-        self._loop.on_error(error, owner)
-        self._record("process", self.name, "crashed")
-        if self._is_supervised:
-            self._restart_timer = self._loop.at(self._loop.now + _RESTART_NS, self._start)
+        self._is_exiting = True
+        if error is None or (isinstance(error, SystemExit) and not error.code):
+            self.has_finished, self._is_supervised = True, False
+            event = "exited"
+        else:
+            self.crashes.append((self._loop.time(), error))
+            self._loop.on_error(error, owner)
+            event = "crashed"
+        cleanup = self._loop.create_task(_cancel_tasks(list(owner.tasks)), context=owner.context)
+        self._loop.run_unowned(cleanup.add_done_callback, lambda _: self._finish_exit(owner, event))
+
+    def _finish_exit(self, owner: Incarnation, event: str) -> None:
+        if owner is self._current:
+            self._stop()
+            self._record("process", self.name, event)
+            if self._is_supervised:
+                self._restart_timer = self._loop.at(self._loop.now + _RESTART_NS, self._start)
 
     def _stop(self) -> None:
         if self._restart_timer is not None:
@@ -168,3 +179,12 @@ class ApplicationProcess:
             self._past_uptimes = self.uptimes
             self._loop.kill(self._current)
             self._current = None
+
+
+async def _cancel_tasks(tasks: list[asyncio.Task[Any]]) -> None:
+    # Canceling a failed task would mark its exception as retrieved.
+    pending = [task for task in tasks if not task.done()]
+    for task in pending:
+        task.cancel()
+    if pending:
+        await asyncio.wait(pending, timeout=_CLEANUP_SECONDS)

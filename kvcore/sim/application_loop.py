@@ -293,7 +293,8 @@ class ApplicationLoop(VirtualLoop):
         self._dead.append(owner)
         generators = list(owner.generators)
         self._asyncgens.difference_update(generators)  # type: ignore[attr-defined]
-        prevent_collection((owner, generators))  # collection would run their `finally` blocks
+        if owner.tasks or generators or OWNER.get() is owner:
+            prevent_collection((owner, generators))  # collection would run their `finally` blocks
         for transport in owner.transports:
             self.run_unowned(transport.close)  # the kernel still sends the data it has accepted
 
@@ -369,7 +370,7 @@ class ApplicationLoop(VirtualLoop):
     ) -> Transport:
         try:
             transport, _ = await self.network.connect(lambda: protocol, *address)
-        except OSError as error:
+        except (OSError, asyncio.CancelledError) as error:
             raise error.with_traceback(None) from None  # its frames refer to the whole cluster
         self.network.assign_process(transport, owner.name)
         owner.transports.append(transport)
@@ -388,7 +389,7 @@ class ApplicationLoop(VirtualLoop):
             or (is_own_task and task in self._nats_py_tasks)
         )
 
-    async def create_server(self, *_args: Any, **_options: Any) -> NoReturn:  # type: ignore[override]
+    async def create_server(self, *_args: Any, **_options: Any) -> NoReturn:
         """Raise `NotSupportedError`, because only NATS connections are simulated."""
         self._reject("listen on a port")
 

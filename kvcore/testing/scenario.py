@@ -105,11 +105,7 @@ class Scenario:
             TypeError: `main` is not a function or the name of one.
             ValueError: `count` or `name` is invalid.
         """
-        if inspect.iscoroutine(main):
-            main.close()
-            raise TypeError("Pass the function without calling it: sim.spawn(main, *args).")
-        if not (callable(main) or (isinstance(main, str) and ":" in main)):
-            raise TypeError(f'main must be an async function or "module:function", not {main!r}.')
+        _check_main(main)
         check_count("count", count, minimum=1)
         start, record = partial(self._call_main, main, args), self._monitor.timeline.record
         processes = [
@@ -257,6 +253,14 @@ def check_seconds(name: str, value: object) -> None:
     """Raise ValueError unless the argument `name` is a positive, finite number."""
     if not isinstance(value, int | float) or not 0 < value < math.inf:
         raise ValueError(f"{name} must be a positive number of seconds, not {value!r}.")
+
+
+def _check_main(main: object) -> None:
+    if inspect.iscoroutine(main):
+        main.close()
+        raise TypeError("Pass the function without calling it: sim.spawn(main, *args).")
+    if not (callable(main) or (isinstance(main, str) and ":" in main)):
+        raise TypeError(f'main must be an async function or "module:function", not {main!r}.')
 
 
 def _check_duration(duration: object) -> None:

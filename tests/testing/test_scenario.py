@@ -211,6 +211,20 @@ def test_crashed_process_restarts_and_must_recover(error, crashes):
     assert len(starts) >= 3
 
 
+def test_exit_cancels_background_tasks_as_asyncio_run_does():
+    async def background():
+        try:
+            await idle()
+        finally:
+            await asyncio.sleep(1)
+            print("released")
+
+    async def main():
+        await asyncio.wait([asyncio.create_task(background())], timeout=1)
+
+    assert [entry.kind for entry in run_application(main).timeline] == ["process", "log", "process"]
+
+
 def test_application_that_never_ran_fails_the_run():
     assert isinstance(run_application(idle, seconds=0).error, RuntimeError)
     assert isinstance(run_application("no_such_module:main").error, ImportError)
