@@ -144,11 +144,18 @@ async def _supervise_test(
     body = _run_test(test, scenario, monitor)
     task = asyncio.create_task(body)
     task.add_done_callback(report_error)
+    loop = scenario.simulation.loop
+    loop.describe_wait = lambda: _describe_spinning_task(loop.unfinished())
     await asyncio.wait([monitor.ended], timeout=time_limit)
     if not monitor.ended.done():
         scenario.check_applications_ran()  # a crash loop is the more useful error
         text = f"The test exceeded its time_limit of {time_limit:g} virtual seconds"
         monitor.fail(SimulationStalled(f"{text}: it waits {describe_wait(body)}."))
+
+
+def _describe_spinning_task(tasks: Sequence[Any]) -> str:
+    runnable = (task for task in tasks if task._fut_waiter is None)  # noqa: SLF001 - no public way
+    return next((describe_wait(task.get_coro()) for task in runnable), "")
 
 
 async def _run_test(test: ScenarioTest, scenario: Scenario, monitor: ScenarioMonitor) -> None:
