@@ -37,6 +37,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack
+from functools import partial, update_wrapper
 from typing import Any
 
 from nats.errors import Error as NatsError
@@ -92,7 +93,8 @@ class Shell(ClusterScope):
         super().enter(cluster)
         if self.simulation is not None:
             self._warned = False
-            time.sleep = self._sleep_with_warning
+            # Simulated tests recognize an imported `sleep` by its module and name.
+            time.sleep = update_wrapper(partial(self._sleep_with_warning), self._sleep)
 
     def leave(self) -> None:
         """Close the current cluster."""

@@ -100,6 +100,7 @@ def _wrap_test(settings: SearchSettings) -> Callable[..., None]:
 
 
 def _bind_test(test: AsyncTest, arguments: dict[str, Any]) -> ScenarioTest:
+    @wraps(test)  # the run patches the names that the test's module has imported
     def call(sim: object) -> Awaitable[object]:
         bound = inspect.signature(test).bind_partial()
         bound.arguments.update(arguments, sim=sim)

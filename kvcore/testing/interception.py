@@ -30,7 +30,7 @@ _TOOLS = (
 _FORWARDING_MODULES = ("time_machine", __name__)
 _FORWARDING_FUNCTIONS = ("run_in_executor",)
 _SOURCE_MODULES = ("time", "posix", "nt", "_socket", "asyncio.runners", "asyncio.events")
-_FUNCTION_TYPES = (BuiltinFunctionType, FunctionType, UserClock)
+_FUNCTION_TYPES = (BuiltinFunctionType, FunctionType, UserClock, partial)
 
 _active: dict[VirtualLoop | None, "CallRouter"] = {}
 _scans: WeakKeyDictionary[ModuleType, tuple[int, list[ValueBinding]]] = WeakKeyDictionary()

@@ -18,6 +18,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial, update_wrapper
 from os import urandom
 from time import monotonic, sleep
 from time import time as wall_time
@@ -149,6 +150,17 @@ def test_each_process_has_its_own_pid():
     pids = run_application(main, count=2)
     assert pids == run_application(main, count=2)
     assert len({*pids, os.getpid()}) == 3
+
+
+def test_replaces_a_sleep_that_a_notebook_has_wrapped(monkeypatch):
+    monkeypatch.setitem(globals(), "sleep", update_wrapper(partial(float), time.sleep))
+
+    async def test(sim):
+        start = sim.time()
+        sleep(2)
+        assert sim.time() == pytest.approx(start + 2)
+
+    run(test)
 
 
 def run_in_pool(function, *args):
