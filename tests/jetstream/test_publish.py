@@ -227,6 +227,13 @@ def test_rejects_headers_of_disabled_features(key, refusal):
     assert StreamHarness().error("s.a", {key: "1"}) == refusal
 
 
+@pytest.mark.parametrize(
+    ("key", "code"), [("Nats-Batch-Id", 10174), ("Nats-Incr", 10168), ("Nats-Schedule", 10071)]
+)
+def test_order_of_disabled_feature_and_wrong_revision_matches_nats_server(key, code):
+    assert StreamHarness().error("s.a", {key: "1", SUBJECT_SEQ: "9"}).startswith(f"400/{code} ")
+
+
 def test_rejects_publish_over_storage_budget():
     harness = StreamHarness(budget=StorageBudget(limit=50))
     harness.put("s.a", b"x" * 100)

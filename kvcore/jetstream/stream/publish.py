@@ -2,9 +2,9 @@
 
 Only the first failure is reported, so the order of the checks is part of the protocol:
 
-    sealed → size → header size → expected stream → TTL disabled → last sequence of the subject
-    → last sequence → unsupported headers → duplicate id → last id → rollup → resources → TTL form →
-    the store's limits
+    sealed → size → header size → batch and counter headers → expected stream → TTL disabled →
+    last sequence of the subject → last sequence → other unsupported headers → duplicate id →
+    last id → rollup → resources → TTL form → the store's limits
 
 A duplicate is acknowledged rather than rejected, so the checks are split into `check_before_dedup`
 and `check_after_dedup`. The last two checks are in `stream.py` and `retention.py`.
@@ -25,10 +25,12 @@ from kvcore.jetstream.stream.messages import Messages
 from kvcore.jetstream.stream.publish_headers import HeaderMap, decode_value, read_sequence, read_ttl
 from kvcore.limits import HEADER_BYTES, SUBJECT_BYTES
 
-_UNSUPPORTED = {
-    b"Nats-Incr": errors.COUNTERS_DISABLED,
-    b"Nats-Schedule": errors.SCHEDULES_DISABLED,
+_REJECTED_BEFORE_CONDITIONS = {
     b"Nats-Batch-Id": errors.BATCHES_DISABLED,
+    b"Nats-Incr": errors.COUNTERS_DISABLED,
+}
+_REJECTED_AFTER_CONDITIONS = {
+    b"Nats-Schedule": errors.SCHEDULES_DISABLED,
     b"Nats-Stream-Source": errors.SOURCE_HEADER_DENIED,
 }
 
@@ -52,6 +54,8 @@ def check_before_dedup(
 def _check_header_conditions(
     config: StreamConfig, messages: Messages, subject: str, headers: HeaderMap
 ) -> ApiError | None:
+    if error := _check_unsupported(headers, _REJECTED_BEFORE_CONDITIONS):
+        return error
     if (value := headers.get(publish_headers.EXPECTED_STREAM)) and decode_value(
         value
     ) != config.name:
@@ -64,7 +68,11 @@ def _check_header_conditions(
         value
     ) != messages.last_seq:
         return errors.wrong_last_sequence(messages.last_seq)
-    for key, error in _UNSUPPORTED.items():
+    return _check_unsupported(headers, _REJECTED_AFTER_CONDITIONS)
+
+
+def _check_unsupported(headers: HeaderMap, unsupported: dict[bytes, ApiError]) -> ApiError | None:
+    for key, error in unsupported.items():
         if headers.get(key):
             return error
     return None
