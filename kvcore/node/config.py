@@ -107,6 +107,7 @@ class NodeConfig(FrozenStruct):
     max_storage: int = -1  # bytes of file streams
     engines: tuple[str, ...] = ("file",)  # for file streams; the first is the default
     balances_direct_gets: bool = False  # a random replica serves each one, as in nats-server
+    forgets_memory_streams: bool = False  # a standalone server deletes them when it restarts
     tags: tuple[str, ...] = ()
     store_dir: str = ""  # for reports only, as are the next two
     http_host: str = ""

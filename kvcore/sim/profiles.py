@@ -18,6 +18,7 @@ class ServerProfile(FrozenStruct):
     sync: SyncPolicy = "always"
     timers: RaftTimers = RaftTimers()
     balances_direct_gets: bool = False
+    forgets_memory_streams: bool = False
     startup_timeout: Nanos = 5 * SECOND_NS  # for a new cluster's first election
 
 
@@ -27,6 +28,7 @@ _PROFILES = {
         sync="interval",
         timers=replace(NATS_TIMERS, campaigns_on_disconnect=False),
         balances_direct_gets=True,
+        forgets_memory_streams=True,
         startup_timeout=3 * NATS_TIMERS.election_max,  # allows for two split votes
     ),
 }

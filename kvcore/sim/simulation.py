@@ -167,6 +167,7 @@ class Simulation:
                 port=_FIRST_PORT + number,
                 cluster=cluster if len(names) > 1 else None,
                 balances_direct_gets=self._profile.balances_direct_gets,
+                forgets_memory_streams=self._profile.forgets_memory_streams,
                 consensus=settings["consensus"],
                 store=settings["store"],
             )

@@ -9,7 +9,7 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from kvcore.jetstream.clocks import Clock
-from kvcore.jetstream.commands import MetaCommand
+from kvcore.jetstream.commands import DeleteStream, MetaCommand
 from kvcore.jetstream.meta import FIRST_STREAM_GID, Meta, Quota
 from kvcore.jetstream.placement import PlacementView
 from kvcore.jetstream.stream.outcome import MetaOutcome
@@ -138,6 +138,14 @@ class MetaLog:
             self.group.propose(self.machine.prepare_proposal(command, view))
         except NotLeader:
             return
+
+    def delete_forgotten_streams(self) -> None:
+        """Propose deleting all memory streams, if the server is configured to forget them."""
+        if not self._config.forgets_memory_streams:
+            return
+        for name, assignment in self.machine.streams.items():
+            if assignment.config.storage == "memory":
+                self.propose(DeleteStream(name, "", self._clock.date), None)
 
     def check_recovered(self) -> None:
         """Set `max_lost_gid` once the log is recovered: later groups are new to this server."""

@@ -82,6 +82,7 @@ class MetaReplica:
         if self._membership is not None:
             self._membership.become_leader()
         else:
+            self._meta.delete_forgotten_streams()  # a standalone server is elected once per start
             subscribe, on_request = self._broker.subscribe, self._requests.handle
             self._subscriptions = [
                 subscribe(subject, on_request) for subject in self._api.subscriptions()

@@ -1,0 +1,261 @@
+"""The table in docs/like-nats.md: the same scenarios on the simulator and on nats-server."""
+
+import asyncio
+import json
+from contextlib import suppress
+from functools import partial
+from random import Random
+
+import pytest
+from nats.errors import Error as NatsError
+from nats.errors import NoRespondersError
+from nats.js.errors import APIError, NotFoundError
+
+from kvcore.cluster.api import Cluster
+from kvcore.cluster.simulated import run_isolated
+from tests.interop.client_view import either, recorded
+from tests.support.client_view import FAULTS, outcome
+from tests.support.wait import HANG_S
+
+SERVERS = ("n1", "n2", "n3")
+DIRECT_GET = "$JS.API.DIRECT.GET.KV_b.$KV.b.k"
+POLL_SECONDS = 0.1
+
+
+def run_simulated(scenario, servers=3):
+    run_isolated(scenario, seed=1, servers=servers, like="nats")
+
+
+def run_on_nats(scenario, servers=3):
+    async def main():
+        async with Cluster.nats_processes(servers) as cluster:
+            await scenario(cluster)
+
+    asyncio.run(main())
+
+
+on_both = pytest.mark.parametrize(
+    "run",
+    [
+        pytest.param(run_simulated, id="sim"),
+        pytest.param(run_on_nats, id="nats", marks=[pytest.mark.nats, pytest.mark.serial]),
+    ],
+)
+
+
+async def poll(request, until=bool):
+    """Repeat a request until it succeeds with a result that `until` accepts."""
+    async with asyncio.timeout(HANG_S):
+        while True:
+            with suppress(NatsError, RuntimeError):
+                if until(result := await request()):
+                    return result
+            await asyncio.sleep(POLL_SECONDS)
+
+
+async def open_jetstream(cluster, server):
+    return (await cluster.connect(server=server)).jetstream(timeout=1)
+
+
+async def put(js, subject, value=b""):
+    return (await poll(partial(js.publish, subject, value))).seq
+
+
+async def wait_for_replicas(cluster, bucket):
+    await poll(
+        partial(cluster.replicas, bucket),
+        until=lambda rows: len(rows) == 3 and all(row.is_current and not row.lag for row in rows),
+    )
+
+
+async def create_bucket(cluster, bucket="b", replicas=3, storage="file"):
+    """Create a bucket in which `k` is "old". If it is replicated, n1 leads it."""
+    js = await open_jetstream(cluster, "n1")
+    options = {"bucket": bucket, "replicas": replicas, "storage": storage, "direct": True}
+    await poll(partial(js.create_key_value, **options))
+    await put(js, f"$KV.{bucket}.k", b"old")
+    if replicas > 1:
+        await cluster.move_leader(bucket, "n1")
+        await wait_for_replicas(cluster, bucket)
+    return js
+
+
+async def apply_to(method, *servers):
+    await asyncio.gather(*map(method, servers))
+
+
+async def crash_and_restart(cluster, *servers):
+    await apply_to(cluster.crash, *servers)
+    await apply_to(cluster.restart, *servers)
+
+
+async def has_kept_key(cluster, bucket):
+    """Wait until the bucket accepts writes, and return whether it still has `k`."""
+    js = await open_jetstream(cluster, "n1")
+    await put(js, f"$KV.{bucket}.probe")
+    info = await poll(
+        partial(js.stream_info, f"KV_{bucket}", subjects_filter=">"),
+        until=lambda info: info.state.subjects,
+    )
+    return f"$KV.{bucket}.k" in info.state.subjects
+
+
+@on_both
+def test_direct_get_can_miss_an_acknowledged_write(run):
+    async def scenario(cluster):
+        js = await create_bucket(cluster)
+        get = partial((await cluster.connect(server="n3")).request, DIRECT_GET, timeout=0.2)
+        # A reply while the others are paused proves that n3 has started to serve reads.
+        await apply_to(cluster.pause, "n1", "n2")
+        await poll(get, until=lambda reply: reply.data == b"old")
+        await apply_to(cluster.resume, "n1", "n2")
+
+        await cluster.pause("n3")
+        # Overflow the socket buffers, so that the last write never reaches n3.
+        filler = Random(1).randbytes(1_000_000)
+        for _ in range(20):
+            await put(js, "$KV.b.filler", filler)
+        await put(js, "$KV.b.k", b"new")
+        await apply_to(cluster.crash, "n1", "n2")
+        await cluster.resume("n3")
+        assert (await poll(get)).data == b"old"
+
+    run(scenario)
+
+
+@on_both
+def test_failover_after_a_crash_waits_for_the_election_timeout(run):
+    async def scenario(cluster):
+        await create_bucket(cluster)
+        js = await open_jetstream(cluster, "n2")
+        start = cluster.time()
+        await put(js, "$KV.b.k")  # restarts the followers' election timers
+        await cluster.crash(await poll(partial(cluster.leader, "b")))
+        await put(js, "$KV.b.k")
+        # The shortest timeout, less one heartbeat interval. Load can only make it longer.
+        assert cluster.time() - start >= 3
+
+    run(scenario)
+
+
+@on_both
+def test_one_restart_empties_only_unreplicated_memory_buckets(run):
+    async def scenario(cluster):
+        await create_bucket(cluster, "r1", 1, "memory")
+        await create_bucket(cluster, "r3", 3, "memory")
+        await crash_and_restart(cluster, await poll(partial(cluster.leader, "r1")))
+        assert not await has_kept_key(cluster, "r1")
+        assert await has_kept_key(cluster, "r3")
+
+    run(scenario)
+
+
+@on_both
+def test_full_restart_empties_memory_buckets_and_keeps_file_buckets(run):
+    async def scenario(cluster):
+        js = await create_bucket(cluster, "r1", 1, "memory")
+        await poll(partial(js.add_consumer, "KV_r1", durable_name="worker"))
+        await create_bucket(cluster, "r3", 3, "memory")
+        await create_bucket(cluster, "file")
+        await crash_and_restart(cluster, *SERVERS)
+        assert not await has_kept_key(cluster, "r1")
+        assert not await has_kept_key(cluster, "r3")
+        assert await has_kept_key(cluster, "file")
+        info = await poll(partial((await open_jetstream(cluster, "n1")).stream_info, "KV_r1"))
+        assert info.state.consumer_count == (1 if run is run_on_nats else 0)
+
+    run(scenario)
+
+
+@on_both
+def test_only_nats_server_restores_a_memory_bucket_from_a_minority(run):
+    async def scenario(cluster):
+        await create_bucket(cluster, storage="memory")
+        await crash_and_restart(cluster, "n1", "n2")
+        assert await has_kept_key(cluster, "b") == (run is run_on_nats)
+
+    run(scenario)
+
+
+@on_both
+def test_standalone_restart_deletes_memory_buckets(run):
+    async def scenario(cluster):
+        await create_bucket(cluster, "memory", 1, "memory")
+        await create_bucket(cluster, "file", 1)
+        await crash_and_restart(cluster, "n1")
+        with pytest.raises(NotFoundError):
+            await (await cluster.connect()).jetstream(timeout=HANG_S).stream_info("KV_memory")
+        assert await has_kept_key(cluster, "file")
+        await create_bucket(cluster, "memory", 1, "memory")
+        assert await has_kept_key(cluster, "memory")
+
+    run(scenario, servers=1)
+
+
+@on_both
+def test_only_nats_server_returns_10164_for_concurrent_compare_and_set(run):
+    async def scenario(cluster):
+        js = await create_bucket(cluster)
+        headers = {"Nats-Expected-Last-Subject-Sequence": str(await put(js, "$KV.b.k"))}
+        await apply_to(cluster.pause, "n2", "n3")  # keeps the first update uncommitted
+        update = partial(js.publish, "$KV.b.k", headers=headers, timeout=HANG_S)
+        first, second = asyncio.create_task(update()), asyncio.create_task(update())
+        await asyncio.wait([second], timeout=3)  # the simulator replies only after the commit
+        await apply_to(cluster.resume, "n2", "n3")
+        await first
+        with pytest.raises(APIError) as raised:
+            await second
+        assert raised.value.err_code == (10164 if run is run_on_nats else 10071)
+
+    run(scenario)
+
+
+# By their names in the recording: subject, payload, and the word for success.
+REQUESTS = {
+    "js.publish": ("$KV.b.probe", b"", "acked"),
+    "DIRECT.GET": (DIRECT_GET, b"", "value"),
+    "STREAM.MSG.GET": ("$JS.API.STREAM.MSG.GET.KV_b", b'{"seq": 1}', "value"),
+    "STREAM.NAMES": ("$JS.API.STREAM.NAMES", b"", "ok"),
+}
+
+
+async def classify_reply(client, subject, payload, success):
+    try:
+        reply = await client.request(subject, payload, timeout=2)
+    except NoRespondersError:
+        return "503"
+    except TimeoutError:
+        return "timeout"
+    return success if reply.data == b"old" else outcome(json.loads(reply.data), success)
+
+
+# The simulator's outcomes, where they are not nats-server's.
+DIFFERENCES = {
+    "A early": {"STREAM.MSG.GET": "timeout"},
+    "C early": {"STREAM.MSG.GET": "timeout"},
+    "D early": {"STREAM.MSG.GET": "10008", "STREAM.NAMES": "10008"},
+    "E early": {"STREAM.MSG.GET": "10008", "STREAM.NAMES": "10008"},
+}
+
+
+@pytest.mark.parametrize(("phase", "delay"), [("early", 0.1), ("late", 20)])
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.letter)
+def test_replies_during_outages_match_the_nats_server_recording(fault, phase, delay):
+    row = f"{fault.letter} {phase}"
+    expected = recorded("nats-server")[row] | DIFFERENCES.get(row, {})
+
+    async def scenario(cluster):
+        await create_bucket(cluster)
+        await cluster.move_leader("_meta_", "n1")
+        client = await cluster.connect(server=fault.at)
+        action, *servers = fault.fault
+        await apply_to({"kill": cluster.crash, "pause": cluster.pause}[action], *servers)
+        await asyncio.sleep(delay)
+        replies = {
+            name: asyncio.gather(*(classify_reply(client, *request) for _ in range(20)))
+            for name, request in REQUESTS.items()
+        }
+        found = {name: set(await outcomes) for name, outcomes in replies.items()}
+        assert found == {name: either(expected[name]) for name in REQUESTS}
+
+    run_simulated(scenario)

@@ -1,0 +1,117 @@
+"""`like="nats"` on the simulator. tests/interop/test_like_nats.py compares it with nats-server."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+from kvcore.cluster.api import Cluster
+from kvcore.cluster.simulated import run_isolated
+from kvcore.lab import run
+from kvcore.sim.nemesis import Nemesis, schedule
+from kvcore.sim.simulation import Simulation
+from kvcore.sim.workload import Workload, WorkloadConfig
+from kvcore.verify.fault_run import read_bucket_entries, watch_invariants
+from kvcore.verify.history import check_history
+from kvcore.verify.linearizability import check_linearizability
+
+FAULTS = ("crash", "pause", "isolate", "partition", "one-way-cut", "step-down")
+
+
+async def create_bucket(cluster):
+    js = (await cluster.connect()).jetstream()
+    return await js.create_key_value(bucket="b", replicas=3, direct=True)
+
+
+async def measure_failover(cluster):
+    await (await create_bucket(cluster)).put("k", b"")
+    await cluster.crash(await cluster.leader("b"))
+    start = cluster.time()
+    while not await cluster.leader("b"):
+        await asyncio.sleep(0.05)
+    return cluster.time() - start
+
+
+def test_rejects_unknown_profile():
+    with pytest.raises(ValueError, match="etcd"):
+        Simulation(like="etcd")
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_failover_takes_four_to_nine_virtual_seconds(seed):
+    assert 4 <= run_isolated(measure_failover, seed=seed, servers=3, like="nats") <= 9
+
+
+def test_overriding_one_timer_keeps_the_others():
+    async def main():
+        assert await measure_failover(Cluster.sim(3, like="nats", heartbeat=0.5)) >= 4
+
+    run(main)
+
+
+@pytest.mark.parametrize("like", ["kvcore", "nats"])
+def test_healthy_cluster_serves_stale_reads_only_like_nats(like):
+    async def count_stale_reads(cluster):
+        kv = await create_bucket(cluster)
+        await kv.put("k", b"")
+        await asyncio.sleep(1)
+        return sum([await kv.put("k", b"") > (await kv.get("k")).revision for _ in range(100)])
+
+    assert bool(run_isolated(count_stale_reads, seed=1, servers=3, like=like)) == (like == "nats")
+
+
+@pytest.mark.parametrize(("sync", "is_durable"), [(None, False), ("always", True)])
+def test_power_cut_loses_acknowledged_writes_unless_sync_is_overridden(sync, is_durable):
+    async def count_survivors(cluster):
+        kv = await create_bucket(cluster)
+        for number in range(20):
+            await kv.put(f"k{number}", b"x" * 1000)
+        for fault in (cluster.power_cut, cluster.restart):
+            for server in cluster.servers:
+                await fault(server.name)
+        await asyncio.sleep(20)
+        return len(await (await (await cluster.connect()).jetstream().key_value("b")).keys())
+
+    survivors = run_isolated(count_survivors, seed=1, servers=3, like="nats", sync=sync)
+    assert (survivors == 20) == is_durable
+
+
+def test_rewind_replays_a_failover():
+    async def main():
+        cluster = Cluster.sim(3, like="nats")
+        await measure_failover(cluster)
+        await asyncio.sleep(1)
+        views = cluster.views("b")
+        assert (await cluster.rewind(cluster.time())).views("b") == views
+
+    run(main)
+
+
+async def run_faults(simulation):
+    rng = Random(simulation.seed)
+    config = WorkloadConfig(clients=3, watchers=0, pause=1, direct=False)
+    workload = Workload(simulation.connect, lambda: simulation.now, rng, config)
+    await workload.create(replicas=3, storage="file")
+    await workload.start()
+    faults = schedule(
+        rng, 6, faults=dict.fromkeys(FAULTS, 1), duration_range=(1, 15), between=(1, 8)
+    )
+    await Nemesis(simulation, f"KV_{config.bucket}", faults, {}).run()
+    await asyncio.sleep(30)
+    await workload.stop()
+    await asyncio.sleep(2)  # followers apply the last write
+    return workload
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(5))
+def test_no_acknowledged_write_is_lost_without_power_cuts(seed):
+    with Simulation(3, seed, like="nats") as simulation:
+        observer = watch_invariants(simulation)
+        workload = simulation.run(run_faults(simulation))
+        for host in simulation.hosts.values():
+            log = read_bucket_entries(host, f"KV_{workload.settings.bucket}")
+            assert not check_history(workload.history, log, kept=workload.settings.history_limit)
+    assert observer.violation is None
+    assert workload.history.count("ok") > 50
+    assert check_linearizability(workload.history).result == "valid"
