@@ -80,9 +80,10 @@ class ScenarioFailure:
         faults = {0: "no random faults", 1: "1 fault"}.get(count, f"{count} faults")
         before = len(self.original_faults)
         shrunk = f" (shrunk from {before})" if count < before else ""
-        lines = [f"Seed {self.seed} fails with {faults}{shrunk}{':' if count else '.'}"]
+        ending = ", timed from the start of inject_faults:" if count else "."
+        lines = [f"Seed {self.seed} fails with {faults}{shrunk}{ending}"]
         lines += [f"  {fault}" for fault in self.faults]
-        lines += ["", "Timeline (virtual seconds):", *format_timeline(self.timeline)]
+        lines += ["", "Timeline (seconds since the cluster started):", *format_timeline(self.timeline)]
         if not self.is_repeatable:
             lines += ["", fill(f"Warning: {NONDETERMINISM_TEXT}", 88)]
         return "\n".join(lines)
