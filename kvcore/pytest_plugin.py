@@ -36,6 +36,13 @@ def pytest_configure(config: pytest.Config) -> None:
             raise pytest.UsageError(f"--sim-faults: {error}") from None
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Allow simulated tests in a module that marks all its tests for pytest-asyncio."""
+    if isinstance(item, pytest.Function) and hasattr(item.function, "search_settings"):
+        warning = "ignore:.*pytest.mark.asyncio.* not an async function"
+        item.add_marker(pytest.mark.filterwarnings(warning))
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, None]:
     """Tell `simulate` which test is running."""

@@ -7,7 +7,7 @@ Unlike an `ExchangeRecorder`, this covers every connection from the moment it op
 requests lost in a partition. To keep recording cheap, chunks are stored raw and parsed on demand.
 
 A client is identified by its inbox prefix, which survives reconnects. It is labeled with its
-connection name, or "client" and a number.
+application process, its connection name, or "client" and a number.
 """
 
 import asyncio
@@ -39,6 +39,7 @@ class ClientEnd(Protocol):
 
     server: str
     client: str
+    process: str
 
 
 class WatchDelivery(FrozenStruct):
@@ -145,12 +146,14 @@ class ClientTraffic:
         for request in parse_requests(sent, arrived, data):
             if request.reply_to:
                 name = self._names_by_connection[client] = self._assign_name(
-                    client.client, request.reply_to
+                    client.process or client.client, request.reply_to
                 )
                 self._disconnect_times.pop(name, None)
                 self._log.add(request, name, client.server)
             elif arrived is not None and request.subject.startswith("$KV."):
-                request.client = self._names_by_connection.get(client, client.client)
+                request.client = self._names_by_connection.get(
+                    client, client.process or client.client
+                )
                 self._plain_writes.append(request)
 
     def _record_replies(

@@ -85,7 +85,7 @@ def _wrap_test(settings: SearchSettings) -> Callable[..., None]:
         __tracebackhide__ = True
         invocation = INVOCATION.get()
         failure = find_failure(
-            _bind_test(test, signature.bind(*args, **kwargs).arguments),
+            _bind_test(test, args, kwargs),
             (invocation.seeds if invocation else None) or settings.seeds,
             settings.options,
             faults=invocation.faults if invocation else None,
@@ -99,12 +99,14 @@ def _wrap_test(settings: SearchSettings) -> Callable[..., None]:
     return run_seeds
 
 
-def _bind_test(test: AsyncTest, arguments: dict[str, Any]) -> ScenarioTest:
-    @wraps(test)  # the run patches the names that the test's module has imported
+def _bind_test(test: AsyncTest, args: Sequence[Any], kwargs: dict[str, Any]) -> ScenarioTest:
+    position = list(inspect.signature(test).parameters).index("sim")
+
+    @wraps(test)  # `run_scenario` patches the clocks in the test's own namespace
     def call(sim: object) -> Awaitable[object]:
-        bound = inspect.signature(test).bind_partial()
-        bound.arguments.update(arguments, sim=sim)
-        return test(*bound.args, **bound.kwargs)
+        if position < len(args):
+            return test(*args[:position], sim, *args[position:], **kwargs)
+        return test(*args, sim=sim, **kwargs)
 
     return call
 
@@ -121,6 +123,8 @@ def _annotate_error(
     else:
         lines += [*_format_replay(failure, invocation), "", _save_page(failure, invocation)]
     failure.error.add_note("\n".join(lines))
+    if hasattr(failure.error, "pytrace"):
+        failure.error.pytrace = True  # pytest.fail(pytrace=False) would hide the note
     start = failure.error.__traceback__
     while start and not is_user_frame(start.tb_frame):
         start = start.tb_next

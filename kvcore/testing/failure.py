@@ -83,7 +83,11 @@ class ScenarioFailure:
         ending = ", timed from the start of inject_faults:" if count else "."
         lines = [f"Seed {self.seed} fails with {faults}{shrunk}{ending}"]
         lines += [f"  {fault}" for fault in self.faults]
-        lines += ["", "Timeline (seconds since the cluster started):", *format_timeline(self.timeline)]
+        lines += [
+            "",
+            "Timeline (seconds since the cluster started):",
+            *format_timeline(self.timeline),
+        ]
         if not self.is_repeatable:
             lines += ["", fill(f"Warning: {NONDETERMINISM_TEXT}", 88)]
         return "\n".join(lines)

@@ -1,6 +1,6 @@
 """Convert a scenario to a player recording that includes its application processes."""
 
-from kvcore.limits import PLAYED_RECORDS_COUNT
+from kvcore.limits import PLAYED_RECORDS_COUNT, SECOND_NS
 from kvcore.playback.events import EventReader
 from kvcore.playback.recording import PlayerEvent, Recording
 from kvcore.playback.state import StatePatch
@@ -8,7 +8,6 @@ from kvcore.testing.run import ScenarioResult
 from kvcore.testing.timeline import TimelineEntry
 
 _MAX_RECORDS = 3 * PLAYED_RECORDS_COUNT  # a failure can come a long time after its cause
-_SECOND_MICROS = 1_000_000
 _PROCESS_CHANGES: dict[str, tuple[str, StatePatch]] = {  # event kind and patch, by timeline text
     "started": ("start", {"state": "up"}),
     "restarted": ("start", {"state": "up"}),
@@ -30,25 +29,34 @@ def record_scenario(result: ScenarioResult) -> Recording:
     reader = EventReader(simulation, since)
     reader.read()
     recording = reader.recording
-    recording.shown = recording.end = int(result.timeline[-1].time * _SECOND_MICROS)
-    # The teardown crashes every server.
-    events = [event for event in recording.events if event.at < recording.end - 1]
-    traced = {(event.at + skew) for event in events if event.change for skew in (-1, 0, 1)}
+    recording.shown = recording.end = _to_microseconds(result.timeline[-1].time)
+    events = [event for event in recording.events if not _is_teardown(event, recording.end)]
+    traced = {event.at for event in events if event.change}
     for entry in result.timeline:
-        event = _convert_entry(entry, is_cluster=entry.source in (*simulation.hosts, "network"))
+        is_cluster = entry.source in (*simulation.hosts, "network")
+        event = _convert_entry(entry, is_cluster=is_cluster)
         if event.at < recording.begin:
             if entry.kind in ("fault", "process"):
                 event.at, event.text = recording.begin, f"At {entry.time:.3f} s, {event.text}"
                 events.append(event)
-        elif entry.source not in (*simulation.hosts, "network") or event.at not in traced:
+        elif not is_cluster or event.at not in traced:
             events.append(event)
     recording.events = sorted(events, key=lambda event: event.at)
     return recording
 
 
+def _to_microseconds(seconds: float) -> int:
+    return round(seconds * SECOND_NS) // 1000
+
+
+def _is_teardown(event: PlayerEvent, end: int) -> bool:
+    """Closing a simulation crashes its servers and disconnects its clients."""
+    return event.at > end or (event.at == end and event.kind in ("fault", "closed"))
+
+
 def _convert_entry(entry: TimelineEntry, *, is_cluster: bool) -> PlayerEvent:
     kind = "fault" if entry.kind in ("fault", "failure") else "log"
-    event = PlayerEvent(int(entry.time * _SECOND_MICROS), kind, f"{entry.source}: {entry.text}")
+    event = PlayerEvent(_to_microseconds(entry.time), kind, f"{entry.source}: {entry.text}")
     if not is_cluster and entry.kind in ("fault", "process") and entry.text in _PROCESS_CHANGES:
         event.kind, patch = _PROCESS_CHANGES[entry.text]
         event.change = {"processes": {entry.source: patch}}

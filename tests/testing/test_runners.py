@@ -67,7 +67,13 @@ def run_failing(command: str, folder: Path) -> str:
         "PYTEST_ADDOPTS": "-W error -p no:nbval -p no:hypothesispytest",
     }
     done = subprocess.run(
-        command, shell=True, cwd=folder, env=environment, capture_output=True, text=True, check=False
+        command,
+        shell=True,
+        cwd=folder,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.returncode == pytest.ExitCode.TESTS_FAILED, done.stdout + done.stderr
     return done.stdout
@@ -95,7 +101,7 @@ def test_notebook_shows_a_stable_report_and_keeps_its_cluster(tmp_path):
 
     notebook = new_notebook(cells=[new_code_cell(source) for source in [*CELLS, CELLS[1] + " #"]])
     NotebookClient(notebook, allow_errors=True).execute(cwd=tmp_path)
-    [report], [shown], [raised], [put], [second] = (cell.outputs for cell in notebook.cells[1:])
+    [report], [shown, _], [raised], [put], [second] = (cell.outputs for cell in notebook.cells[1:])
     assert "app-kill app1" in report.data["text/plain"]
     assert report.data == second.data
     assert "application/vnd.jupyter.widget-view+json" in shown.data

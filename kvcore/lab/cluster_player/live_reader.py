@@ -322,6 +322,7 @@ class _ClientSide(Struct, eq=False):
 
     client: str = ""  # the name that it connected with
     server: str = ""
+    process: str = ""  # only simulated applications have one
 
 
 class LiveCalls:
