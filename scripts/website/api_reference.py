@@ -5,6 +5,8 @@ from pathlib import Path
 import pdoc
 from pygments.formatters import HtmlFormatter
 
+from kvcore import testing
+
 MODULES = ("kvcore.lab", "kvcore.cluster", "kvcore.testing", "kvcore.verify.raft_harness")
 
 
@@ -17,4 +19,6 @@ def build(folder: Path) -> None:
     )
     dark_syntax = HtmlFormatter(style="github-dark").get_style_defs(".pdoc-code")
     pdoc.render.env.globals["dark_syntax"] = dark_syntax
+    # pdoc reads a module's __dict__, so it would miss lazy exports.
+    vars(testing).update({name: getattr(testing, name) for name in testing.__all__})
     pdoc.pdoc(*MODULES, output_directory=folder)

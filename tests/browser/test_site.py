@@ -7,6 +7,7 @@ import sys
 import pytest
 
 import kvcore.lab
+import kvcore.testing
 from kvcore.lessons import find_lesson, notebooks
 from tests.browser.conftest import FLAGS, ROOT
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
@@ -92,12 +93,15 @@ def test_home_page_animates_and_links_to_first_lesson(site, page, screenshots):
     assert page.get_by_role("row").count() == 1 + 20
 
 
-def test_api_reference_documents_every_lab_export(site, page):
+@pytest.mark.parametrize(
+    ("link", "module"), [("API reference", kvcore.lab), ("kvcore.testing", kvcore.testing)]
+)
+def test_api_reference_documents_every_export(site, page, link, module):
     _, base = site
     page.goto(base)
-    page.get_by_role("link", name="API reference").click()
-    page.wait_for_url("**/api/kvcore/lab.html")
-    docstrings = {name: page.locator(f"#{name} > .docstring") for name in kvcore.lab.__all__}
+    page.get_by_role("link", name=link).click()
+    page.wait_for_url(f"**/api/{module.__name__.replace('.', '/')}.html")
+    docstrings = {name: page.locator(f"#{name} > .docstring") for name in module.__all__}
     assert [name for name, docstring in docstrings.items() if not docstring.count()] == []
 
 
