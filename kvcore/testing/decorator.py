@@ -6,7 +6,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import wraps
-from typing import Any, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from kvcore.testing.failure import (
     NONDETERMINISM_TEXT,
@@ -32,7 +32,7 @@ def simulate(
     seeds: int | Iterable[int] = DEFAULT_SEEDS,
     *,
     servers: int = 3,
-    like: str = "nats",
+    like: Literal["kvcore", "nats"] = "nats",
     reimport: Sequence[str] = (),
     time_limit: float = 600,
     shrink_runs: int = DEFAULT_SHRINK_RUNS,
