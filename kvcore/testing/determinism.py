@@ -7,6 +7,7 @@ are hashed by address. The order of a set of strings depends on PYTHONHASHSEED.
 
 import asyncio
 import importlib
+import itertools
 import os
 import random
 import time
@@ -14,6 +15,7 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
+from weakref import WeakSet
 
 from kvcore.sim.application_loop import OWNER, ApplicationLoop
 from kvcore.testing.bindings import Namespace
@@ -48,6 +50,7 @@ def patch_environment(
         _patch_anyio(router)
         _patch_randomness(router, seed)
         _patch_process_ids(router)
+        _patch_weak_sets(router)
         patch_clocks(router)
         router.intercept(time, "sleep", loop.sleep_blocking)
         install_guards(router, on_error)
@@ -76,6 +79,27 @@ def _patch_randomness(router: CallRouter, seed: int) -> None:
 def _patch_process_ids(router: CallRouter) -> None:
     pids: dict[object, int] = {}
     router.intercept(os, "getpid", lambda: pids.setdefault(OWNER.get(), _FIRST_PID + len(pids)))
+
+
+def _patch_weak_sets(router: CallRouter) -> None:
+    """Iterate in insertion order, not by address. FastStream starts its subscribers from one."""
+    real_add, real_iter = WeakSet.add, WeakSet.__iter__
+    positions: dict[tuple[int, int], int] = {}
+    counter = itertools.count(1)
+
+    def add(members: WeakSet[Any], member: object) -> None:
+        if member not in members:
+            positions[id(members), id(member)] = next(counter)
+        real_add(members, member)
+
+    def iterate(members: WeakSet[Any]) -> Iterator[Any]:
+        def get_position(member: object) -> int:
+            return positions.get((id(members), id(member)), 0)
+
+        return iter(sorted(real_iter(members), key=get_position))
+
+    router.intercept(WeakSet, "add", add)
+    router.intercept(WeakSet, "__iter__", iterate)
 
 
 def _patch_anyio(router: CallRouter) -> None:

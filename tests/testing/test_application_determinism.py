@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 import uuid
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -80,6 +81,15 @@ def list_shop_modules():
 def platform(request, monkeypatch):
     if request.param == "browser":
         monkeypatch.setitem(sys.modules, "time_machine", None)
+
+
+def test_weak_set_iterates_in_insertion_order():
+    events = [asyncio.Event() for _ in range(50)]
+
+    async def main():
+        return list(weakref.WeakSet(events + events[:5]))
+
+    assert run_application(main) == [events]
 
 
 @dataclass
