@@ -32,3 +32,10 @@ def test_simulator_patches_every_clock_and_random_source(environment, tmp_path):
 
 def test_fault_injection_run_passes(environment, tmp_path):
     assert "seed 1: " in environment.run("kvcore sim --seed 1", cwd=tmp_path)
+
+
+def test_simulated_application_is_deterministic(environment, tmp_path):
+    shutil.copytree(ROOT / "tests/testing/third_party", tmp_path, dirs_exist_ok=True)
+    output = environment.run("python place_orders.py nats_py_app:main 1 1", cwd=tmp_path)
+    first, second = output.splitlines()
+    assert first == second

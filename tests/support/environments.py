@@ -12,6 +12,7 @@ from tests.support.wait import HANG_S
 ROOT = Path(__file__).resolve().parents[2]
 NEWER_CLIENTS = ("nats-core[nkeys]==0.2.0", "nats-jetstream==0.3.0", "nats-key-value==0.1.0")
 INSTALL_TIMEOUT_S = 1200
+UV = shutil.which("uv")
 
 
 def find_newer_python() -> str:
@@ -35,13 +36,16 @@ class VirtualEnvironment:
 
     def __init__(self, folder: Path, *packages: str, python: str = sys.executable) -> None:
         self.python = folder / "bin" / "python"
-        create = [python, "-m", "venv", folder]
-        install = [self.python, "-m", "pip", "install", "-q", "--no-compile", *packages]
-        if uv := shutil.which("uv"):
-            create = [uv, "venv", "-q", "--python", python, folder]
-            install = [uv, "pip", "install", "-q", "--python", self.python, *packages]
-        for command in (create, install):
-            subprocess.run(command, cwd=ROOT, timeout=INSTALL_TIMEOUT_S, check=True)
+        create = [UV, "venv", "-q", "--python", python] if UV else [python, "-m", "venv"]
+        subprocess.run([*create, folder], timeout=HANG_S, check=True)
+        if packages:
+            self.install(*packages)
+
+    def install(self, *packages: str) -> None:
+        command = [self.python, "-m", "pip", "install", "-q", "--no-compile"]
+        if UV:
+            command = [UV, "pip", "install", "-q", "--python", self.python]
+        subprocess.run([*command, *packages], cwd=ROOT, timeout=INSTALL_TIMEOUT_S, check=True)
 
     def run(self, command: str, *, cwd: Path, exit_code: int = 0) -> str:
         """Run a shell command in this environment, check its exit code, and return its output."""
