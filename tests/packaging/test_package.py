@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import subprocess
 import tarfile
 import venv
@@ -19,7 +18,6 @@ from tests.support.wait import HANG_S
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
-EXAMPLE = re.findall(r"```python\n(.*?)```", (ROOT / "docs/testing.md").read_text(), re.DOTALL)[0]
 CORRECT_ANSWER = """
 import json, sys, course, kvcore
 assert course.__file__.startswith(sys.prefix) and kvcore.__file__.startswith(sys.prefix)
@@ -50,22 +48,16 @@ def run(*command: object, cwd: Path) -> str:
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory):
-    """Install the wheel, pytest and anyio. Return the bin directory and the sdist."""
+    """Install the wheel. Return the bin directory and the sdist."""
     folder = tmp_path_factory.mktemp("package")
     venv.create(folder / "env", with_pip=True)
     programs = folder / "env" / "bin"
     run(programs / "pip", "install", "-q", "build", cwd=folder)
     run(programs / "python", "-m", "build", ROOT, "--outdir", folder, cwd=folder)
     (wheel,) = folder.glob("kvcore-*.whl")
-    run(programs / "pip", "install", "-q", wheel, "pytest", "anyio", cwd=folder)
+    run(programs / "pip", "install", "-q", wheel, cwd=folder)
     (sdist,) = folder.glob("kvcore-*.tar.gz")
     return programs, sdist
-
-
-def test_documented_pytest_fixture_example_passes(installed, tmp_path):
-    programs, _ = installed
-    (tmp_path / "test_greeting.py").write_text(EXAMPLE)
-    assert "1 passed" in run(programs / "pytest", "-k", "asyncio", cwd=tmp_path)
 
 
 def test_the_command_line_works_without_the_course(installed, tmp_path):

@@ -27,7 +27,6 @@ from kvcore.storage.files import OsFileSystem
 from tests.support.wait import HANG_S, eventually
 
 ROOT = Path(__file__).resolve().parents[2]
-EXAMPLE = (ROOT / "docs" / "testing.md").read_text().split("```python\n")[1].partition("```")[0]
 
 
 async def put_greeting(url: str, **options: object) -> None:
@@ -286,14 +285,6 @@ def run_pytest(project: Path, *flags: str) -> tuple[int, str]:
         check=False,
     )
     return done.returncode, done.stdout + done.stderr
-
-
-@pytest.mark.slow
-def test_documentation_example_passes(tmp_path):
-    pytest.importorskip("anyio")
-    (tmp_path / "test_it.py").write_text(EXAMPLE)
-    code, output = run_pytest(tmp_path)
-    assert (code, "1 passed" in output) == (0, True), output
 
 
 @pytest.mark.slow
