@@ -58,7 +58,8 @@ def test_snippet_runs_as_script(tmp_path):
 
 
 def test_example_exercise_works():
-    text = (ROOT / "course" / "README.md").read_text().split("```python\n")[1].partition("```")[0]
+    section = (ROOT / "course" / "README.md").read_text().partition("## Add an exercise")[2]
+    text = section.split("```python\n")[1].partition("```")[0]
     file: dict[str, Any] = {}
     exec(text, file)
     check = file["check"].check
