@@ -3,7 +3,7 @@
 
 - claim: The key-value store can serve as a distributed, strongly consistent, replicated database.
   outcome: True for writes, which all replicas apply in one order; reads can be stale.
-  cells: [09 after, 12 judge]
+  cells: [07 after, 12 judge]
 
 - claim: Everything needs a NATS server with JetStream enabled.
   outcome: True for buckets; messaging works without it.
@@ -23,11 +23,11 @@
 
 - claim: A put is replicated with Raft, so data stays available and consistent when some servers go down.
   outcome: True if the bucket has at least three replicas and a majority of them is up.
-  cells: [06 cell-16, 07 cell-13, 14 cell-17]
+  cells: [04 cell-16, 05 cell-13, 16 cell-17]
 
 - claim: The store keeps small pieces of configuration, state or metadata, without a database to set up.
   outcome: True if each piece fits in one message, and fields that must change together are stored as one value.
-  cells: [01 cell-31, 05 cell-34, 13 half]
+  cells: [01 cell-31, 09 cell-34, 15 half]
 
 - claim: A bucket is a JetStream stream with special settings.
   outcome: True, since a stream created by hand works as a bucket, and a message with a header is an update.
@@ -39,15 +39,15 @@
 
 - claim: Only the latest value of each key is kept, and older ones are discarded implicitly.
   outcome: True if the bucket's history is 1, which is the default.
-  cells: [04 cell-05]
+  cells: [08 cell-05]
 
 - claim: A bucket's settings are mostly the configuration of the stream behind the bucket.
   outcome: True, and some of them can't be changed once the stream exists.
-  cells: [02 cell-26, 11 cell-37, 14 cell-10]
+  cells: [02 cell-26, 11 cell-37, 16 cell-10]
 
 - claim: The replication factor sets how many servers hold a replica.
   outcome: True, and the default is 1.
-  cells: [06 cell-05, 14 cell-10]
+  cells: [04 cell-05, 16 cell-10]
 
 - claim: The storage type is memory, file or rocksdb, and the last two are persistent.
   outcome: False, because NATS has no rocksdb, and a power cut can lose writes since the last fsync.
@@ -63,12 +63,12 @@
 
 - claim: Two partitioned servers both accept updates to a key, and revisions resolve the conflict later.
   outcome: False, because at most one side has a majority, and only that side acknowledges writes.
-  cells: [08 cell-06, 08 cell-14]
+  cells: [06 cell-06, 06 cell-14]
 
 - claim: It is not the last writer who wins, but the consistent one, so no data is lost.
   outcome: True if every writer uses `update` with the revision that it has read; after a plain put the last one wins.
-  cells: [03 cell-06, 03 cell-26, 08 cell-25]
+  cells: [03 cell-06, 03 cell-26, 06 cell-25]
 
 - claim: The store can bring configuration to a fleet of services while they run.
   outcome: True if changes go to canaries first, and each service caches its last known good release.
-  cells: [13 all, 13 reference]
+  cells: [15 all, 15 reference]

@@ -27,7 +27,7 @@ def import_exercise(exercise_id: str) -> ModuleType:
 
 
 def import_experiments(lesson: str) -> ModuleType | None:
-    """Import the `experiments.py` of a lesson such as "08", or return None if it has none."""
+    """Import the `experiments.py` of a lesson such as "06", or return None if it has none."""
     return _import_matching(lesson, "experiments.py") if re.fullmatch(_LESSON_ID, lesson) else None
 
 

@@ -3,7 +3,7 @@
 The same notebooks run on both servers. Each row of `EXPECTATIONS` explains a result that can
 differ, or one that is unexpectedly the same, and names the test that verifies it.
 
-In lessons 01 to 06, 08 and 11, cells that no row mentions print the same output on both.
+In lessons 01 to 04, 06 and 11, cells that no row mentions print the same output on both.
 `docs/differences.md` lists all known differences.
 """
 
@@ -25,7 +25,7 @@ class Expectation(FrozenStruct):
     kvcore: str
     nats: str
     why: str
-    cells: tuple[str, ...]  # the lessons and cells that show it: "06 cell-10"
+    cells: tuple[str, ...]  # the lessons and cells that show it: "04 cell-10"
     proof: str  # the test that compares both
 
     @property
@@ -44,7 +44,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "1",
         "1",
         "each replica costs a write on another machine, so replication is opt-in: --replicas 3",
-        ("01 cell-06", "06 cell-05"),
+        ("01 cell-06", "04 cell-05"),
         _LIVE,
     ),
     Expectation(
@@ -62,7 +62,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "1",
         "1",
         "most readers need only the latest value; history can be raised to 64",
-        ("04 cell-05",),
+        ("08 cell-05",),
         _LIVE,
     ),
     Expectation(
@@ -116,7 +116,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "0.3 to 0.6 s",
         "4 to 9 s",
         "kvcore uses short timers to keep lessons fast; --timers nats selects nats-server's",
-        ("06 cell-10", "06 two-down", "06 cell-19"),
+        ("04 cell-10", "04 two-down", "04 cell-19"),
         _LIVE,
     ),
     Expectation(
@@ -125,7 +125,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "50 ms",
         "1 s",
         "kvcore's timers are about 20 times shorter, to keep lessons fast",
-        ("06 cell-19",),
+        ("04 cell-19",),
         _LIVE,
     ),
     Expectation(
@@ -134,7 +134,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "0.3 to 0.6 s",
         "10 to 20 s",
         "on both servers, puts time out until then and are rejected immediately afterward",
-        ("08 cell-06", "08 cell-08"),
+        ("06 cell-06", "06 cell-08"),
         _LIVE,
     ),
     Expectation(
@@ -143,7 +143,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "no answer",
         "a value, perhaps an old one",
         "kvcore's leader confirms its leadership first; nats-server lets any replica reply",
-        ("08 minority", "09 follower"),
+        ("06 minority", "07 follower"),
         _LIVE,
     ),
     Expectation(
@@ -152,7 +152,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "the new value",
         "sometimes a stale value",
         "any nats-server replica may reply, and followers learn of a commit after the leader",
-        ("09 after", "09 mine"),
+        ("07 after", "07 mine"),
         _LIVE,
     ),
     Expectation(
@@ -161,7 +161,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "the new value, or no answer",
         "sometimes a stale value",
         "nats-server's old leader replies from its own replica before it learns of the new leader",
-        ("09 old-leader",),
+        ("07 old-leader",),
         _LIVE,
     ),
     Expectation(
@@ -170,7 +170,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "refused: 10005",
         "made",
         "kvcore does not place replicas on disconnected servers",
-        ("06 cell-15",),
+        ("04 cell-15",),
         _LIVE,
     ),
     Expectation(
@@ -179,7 +179,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "offline",
         "online",
         "nats-server marks a server offline only after more than 40 s without contact",
-        ("06 cell-10",),
+        ("04 cell-10",),
         _LIVE,
     ),
     Expectation(
@@ -188,7 +188,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "the same in each run of a seed",
         "chance",
         "it depends on which election timer expires first; the simulator seeds these timers",
-        ("06 cell-05", "08 five-copies"),
+        ("04 cell-05", "06 five-copies"),
         _LIVE,
     ),
     Expectation(
@@ -197,7 +197,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "receives the next put at once",
         "is silent for 10 to 20 s",
         "kvcore's first heartbeat makes the client resubscribe; otherwise it must miss two first",
-        ("05 cell-30",),
+        ("09 cell-30",),
         _LIVE,
     ),
     Expectation(
@@ -215,7 +215,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "lost, or not yet read, by the seed",
         "mostly there already",
         "simulated latency is a few tenths of a millisecond; loopback latency, a few hundredths",
-        ("03 cell-32", "03 cell-34", "05 cell-18", "05 cell-19", "05 cell-20"),
+        ("03 cell-32", "03 cell-34", "09 cell-18", "09 cell-19", "09 cell-20"),
         _BACKENDS,
     ),
     Expectation(
@@ -224,7 +224,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "buttons",
         "a sentence",
         "nats-server cannot be told to drop traffic, and does not report what it has synced",
-        ("06 cell-12",),
+        ("04 cell-12",),
         _BACKENDS,
     ),
 )
@@ -253,7 +253,7 @@ def expectations(
     """Compare the behavior of kvcore and nats-server, one row per topic.
 
     Args:
-        cell: Keep only the topics of a lesson ("06") or of a cell ("06 cell-10").
+        cell: Keep only the topics of a lesson ("04") or of a cell ("04 cell-10").
         differing: Keep only the topics on which the servers differ (True) or agree (False).
         why: Add the columns `why` (the cause) and `shown in` (the cells).
 
@@ -261,7 +261,7 @@ def expectations(
         A DataFrame indexed by `topic`, with one text column per server.
 
     Example:
-        >>> expectations("06", differing=True, why=True)
+        >>> expectations("04", differing=True, why=True)
     """
     import pandas as pd
 

@@ -106,7 +106,7 @@ def outcome(prediction_id: str, *measured: object) -> None:
 
 
 def outcomes(lesson: str) -> dict[str, ExpectedOutcome]:
-    """Return the expected outcomes of a lesson such as "08", by prediction ID."""
+    """Return the expected outcomes of a lesson such as "06", by prediction ID."""
     return getattr(import_experiments(lesson), "OUTCOMES", {})
 
 

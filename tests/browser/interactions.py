@@ -115,42 +115,42 @@ LESSONS = {
     "03": Lesson(
         _predictions("03", "put", "orders", "other", "wait", "pause"),
     ),
-    "04": Lesson(
-        _predictions("04", "depth", "gone", "expiry", "power", "compact"),
+    "08": Lesson(
+        _predictions("08", "depth", "gone", "expiry", "power", "compact"),
     ),
-    "05": Lesson(
+    "09": Lesson(
         (
-            *_predictions("05", "first", "empty", "cut", "skip", "freeze"),
+            *_predictions("09", "first", "empty", "cut", "skip", "freeze"),
             Controls(
                 Click(("server n1", "pause n1"), "paused", "n1 is paused\n"),
                 Click(("resume n1",), "leader", "n1 is up\n", hidden="paused"),
             ),
         ),
     ),
-    "06": Lesson(
+    "04": Lesson(
         (
-            *_predictions("06", "default", "leader"),
+            *_predictions("04", "default", "leader"),
             Controls(
                 Click(("server n5", "crash n5"), "crashed", r".* n5 is crashed\n"),
                 Click(("restart n5",), "", r".* n5 is up\n", hidden="crashed"),
             ),
-            *_predictions("06", "two"),
+            *_predictions("04", "two"),
             _STEPS,
-            *_predictions("06", "jitter"),
+            *_predictions("04", "jitter"),
             Rerun(),
         ),
     ),
-    "07": Lesson(
+    "05": Lesson(
         (
-            *_predictions("07", "ack"),
+            *_predictions("05", "ack"),
             _STEPS,
-            *_predictions("07", "one", "two", "late", "fast", "eight", "own"),
+            *_predictions("05", "one", "two", "late", "fast", "eight", "own"),
             Rerun(),
         ),
     ),
-    "08": Lesson(
+    "06": Lesson(
         (
-            *_predictions("08", "cut", "heal", "read", "late"),
+            *_predictions("06", "cut", "heal", "read", "late"),
             _STEPS,
             Controls(  # the partition of experiment 5: no put succeeds until it heals
                 Click(
@@ -163,13 +163,13 @@ LESSONS = {
             ),
         ),
     ),
-    "09": Lesson(
+    "07": Lesson(
         (
-            *_predictions("09", "cut"),
+            *_predictions("07", "cut"),
             _STEPS,
-            *_predictions("09", "after"),
+            *_predictions("07", "after"),
             Rerun(),
-            *_predictions("09", "leader"),
+            *_predictions("07", "leader"),
             _STEPS,
         ),
     ),
@@ -186,8 +186,8 @@ LESSONS = {
     ),
     "11": Lesson(_predictions("11", "full", "old", "stale", "net", "interest", "lower")),
     "12": Lesson((*_predictions("12", "unknown", "quiet", "shrink"), _STEPS)),
-    "13": Lesson(_predictions("13", "all", "half", "alone", "purge")),
-    "14": Lesson(_predictions("14", "defaults", "failover", "killed")),
+    "15": Lesson(_predictions("15", "all", "half", "alone", "purge")),
+    "16": Lesson(_predictions("16", "defaults", "failover", "killed")),
     "playground": Lesson(
         (
             Rerun("Run Interact"),

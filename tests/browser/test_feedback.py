@@ -9,9 +9,9 @@ pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]  # one Ju
 
 FEEDBACK = """from kvcore.lab import check, hint, show_source, show_trace
 from kvcore.raft.rules import can_grant_vote
-check("09a", lambda *_: True, seed=1)
-hint("09a")
-show_trace("09a")
+check("07a", lambda *_: True, seed=1)
+hint("07a")
+show_trace("07a")
 show_source(can_grant_vote)"""
 SLOW_CELL = """import os, time
 print("before")

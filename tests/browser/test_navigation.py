@@ -20,15 +20,15 @@ def test_links_lead_from_progress_to_lessons_and_a_glossary_entry(lab, screensho
 
     lab.open(START_PAGE)
     lab.page.screenshot(path=screenshots / "start-page.png")
-    lab.run("from kvcore.lab import progress_file\nprogress_file.add_attempt('07b', passed=True)")
+    lab.run("from kvcore.lab import progress_file\nprogress_file.add_attempt('05b', passed=True)")
     lab.run_again("from kvcore.lab import progress\n")
-    row = lab.page.get_by_role("row", name="07_log_replication_and_commit")
-    expect(row.get_by_role("cell").nth(1)).to_contain_text("07b", timeout=1000 * PAGE_S)
+    row = lab.page.get_by_role("row", name="05_log_replication_and_commit")
+    expect(row.get_by_role("cell").nth(1)).to_contain_text("05b", timeout=1000 * PAGE_S)
     row.scroll_into_view_if_needed()
     lab.page.screenshot(path=screenshots / "start-page-progress.png")
 
-    opened = ["07_log_replication_and_commit.ipynb", "08_partitions.ipynb"]
-    follow_link(lab, "07_log_replication_and_commit", opened[0])
+    opened = ["05_log_replication_and_commit.ipynb", "06_partitions.ipynb"]
+    follow_link(lab, "05_log_replication_and_commit", opened[0])
     follow_link(lab, "Next: ", opened[1])
     follow_link(lab, "CAP theorem", "glossary.md")
     entry = lab.page.get_by_role("heading", name="CAP theorem")

@@ -192,7 +192,7 @@ def test_plots_on_a_page_have_alt_text(site, page):
 
 def test_opening_lesson_does_not_restore_other_tabs(site, page):
     _, base = site
-    for lesson in ("00_start_here", "05_watch"):
+    for lesson in ("00_start_here", "09_watch"):
         page.goto(f"{base}/lessons/{lesson}.html")
         link = page.get_by_role("link", name="Run it here").get_attribute("href")
         lab = open_lesson(page, f"{base}/lessons/{link}")

@@ -139,7 +139,7 @@ def has_exited(pid):
 def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
     monkeypatch.setenv("KVCOURSE_TIMEOUT_FACTOR", "10")
     solved = read_solved_cells(lesson)
-    if number(lesson) == "13":  # the reference imports its components, which earns nothing
+    if number(lesson) == "15":  # the reference imports its components, which earns nothing
         own = "components = {'publish': publish, 'client': ConfigClient, 'rollout': rollout}"
         solved = [own if "components = {" in source else source for source in solved]
     submit("solved", solved, lesson)

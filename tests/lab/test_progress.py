@@ -137,9 +137,9 @@ def test_progress_lists_what_was_tried(file, capsys, sample_course):
     ]
 
 
-@pytest.mark.parametrize(("is_passed", "suggested"), [(False, "06d"), (True, "07a")])
+@pytest.mark.parametrize(("is_passed", "suggested"), [(False, "04d"), (True, "05a")])
 def test_course_progress_continues_from_the_furthest_attempt(file, capsys, is_passed, suggested):
-    progress_file.add_attempt("06d", passed=is_passed)
+    progress_file.add_attempt("04d", passed=is_passed)
     progress()
     assert f"Next: exercise {suggested}" in capsys.readouterr().out
 

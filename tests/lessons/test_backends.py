@@ -17,9 +17,9 @@ from tests.support.require import require
 from tests.support.servers import running
 
 ROOT = Path(__file__).resolve().parents[2]
-WHOLE = ("01", "02", "03", "04", "05", "11")
-# Lesson 06 expects an ack within 0.4 s.
-CLIENT_CELLS = (pytest.param("06", marks=pytest.mark.serial), "08", "09", "12")
+WHOLE = ("01", "02", "03", "08", "09", "11")
+# Lesson 04 expects an ack within 0.4 s.
+CLIENT_CELLS = (pytest.param("04", marks=pytest.mark.serial), "06", "07", "12")
 NATS = "nats-processes"
 LACKS = {
     NATS: ("power_cut", "partition", "heal", "cut", "swap", "rewind"),
@@ -148,17 +148,17 @@ def check_lesson_03(shown):
     assert "happened   yes" in shown["cell-32"]
 
 
-def check_lesson_06(shown):
+def check_lesson_04(shown):
     """Check that no put is acked immediately after the leader crashes."""
     assert shown["cell-05"].splitlines()[1].split() == ["happened", "1"]
     assert "the leader, has crashed. Put: not acked" in shown["cell-10"]
     assert re.search(r"n\d, a follower, has crashed. Put: acked as revision 2", shown["cell-10"])
 
 
-EXTRA_CHECKS = {"03": check_lesson_03, "06": check_lesson_06}
+EXTRA_CHECKS = {"03": check_lesson_03, "04": check_lesson_04}
 
 
-@pytest.mark.parametrize(("backend", "most"), [(NATS, {}), ("nats", {"06": 8})])
+@pytest.mark.parametrize(("backend", "most"), [(NATS, {}), ("nats", {"04": 8})])
 def test_at_most_five_experiment_cells_of_a_lesson_are_skipped(backend, most):
     for each in sorted((ROOT / "course").glob("[0-9]*.ipynb")):
         cells = code(nbformat.read(each, as_version=4))

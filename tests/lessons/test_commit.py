@@ -1,11 +1,11 @@
-"""Lesson 07's schedules and traces match what Raft does."""
+"""Lesson 05's schedules and traces match what Raft does."""
 
 import pytest
 from msgspec.structs import replace
 
-from course.exercises.lesson07_commit import b_append_rule
-from course.exercises.lesson07_commit.a_commit_rule import figure_8, find_lost_commit
-from course.exercises.lesson07_commit.experiments import logs_of, pointers_of
+from course.exercises.lesson05_commit import b_append_rule
+from course.exercises.lesson05_commit.a_commit_rule import figure_8, find_lost_commit
+from course.exercises.lesson05_commit.experiments import logs_of, pointers_of
 from kvcore.lab.group_diagrams import group_steps
 from kvcore.lab.simulated_check import in_simulation
 from kvcore.raft.rules import PAPER

@@ -50,7 +50,7 @@ def test_first_solution_passes(lesson):
 
 
 SEED_COUNT = 3 if sys.platform == "emscripten" else 12  # Pyodide is slower
-MAX_SEEDS = {"13": 12}  # fewer seeds, because each simulates a day of twenty services
+MAX_SEEDS = {"15": 12}  # fewer seeds, because each simulates a day of twenty services
 
 
 @each_lesson

@@ -1,12 +1,12 @@
-"""Lesson 08's partition scenarios, simulated with several seeds."""
+"""Lesson 06's partition scenarios, simulated with several seeds."""
 
 import asyncio
 
 import pytest
 
-from course.exercises.lesson08_partitions import scenarios
-from course.exercises.lesson08_partitions.a_write_outcomes import run_six_writes
-from course.exercises.lesson08_partitions.scenarios import BUCKET, PartitionScenario
+from course.exercises.lesson06_partitions import scenarios
+from course.exercises.lesson06_partitions.a_write_outcomes import run_six_writes
+from course.exercises.lesson06_partitions.scenarios import BUCKET, PartitionScenario
 from kvcore.lab import group_logs
 from kvcore.lab.simulated_check import in_simulation
 from kvcore.raft.rules import PAPER

@@ -30,11 +30,11 @@ def test_each_lesson_runs_to_its_end(lesson, record_property):
 @pytest.mark.parametrize(
     "numbers",
     [
-        "00 or 01 or 02 or 03 or 04",
-        "05 or 06 or 07",
-        "08 or 09 or 10",
-        "11 or 12 or 14 or build",
-        pytest.param("13", marks=pytest.mark.soak),  # two minutes
+        "00 or 01 or 02 or 03 or 08",
+        "09 or 04 or 05",
+        "06 or 07 or 10",
+        "11 or 12 or 16 or build",
+        pytest.param("15", marks=pytest.mark.soak),  # two minutes
     ],
 )
 def test_each_answer_gets_the_same_verdict_and_hint(numbers):

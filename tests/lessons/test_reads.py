@@ -1,12 +1,12 @@
-"""Lesson 09's read consistency scenarios, simulated with several seeds."""
+"""Lesson 07's read consistency scenarios, simulated with several seeds."""
 
 import asyncio
 from random import Random
 
 import pytest
 
-from course.exercises.lesson09_reads.b_consistency_models import HISTORIES
-from course.exercises.lesson09_reads.deposed_leader import (
+from course.exercises.lesson07_reads.b_consistency_models import HISTORIES
+from course.exercises.lesson07_reads.deposed_leader import (
     BUCKET,
     KEY,
     NEW,
@@ -15,13 +15,13 @@ from course.exercises.lesson09_reads.deposed_leader import (
     serve_unconfirmed,
     try_rule,
 )
-from course.exercises.lesson09_reads.histories import (
+from course.exercises.lesson07_reads.histories import (
     PriceCall,
     classify_history,
     history_diagram,
     linearize,
 )
-from course.exercises.lesson09_reads.on_nats import count_puts_until_stale
+from course.exercises.lesson07_reads.on_nats import count_puts_until_stale
 from kvcore.cluster import run_isolated
 from kvcore.raft.rules import PAPER
 from kvcore.sim.operations import History

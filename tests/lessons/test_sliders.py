@@ -1,4 +1,4 @@
-"""The sliders of lessons 06 and 07 work at both ends of their ranges.
+"""The sliders of lessons 04 and 05 work at both ends of their ranges.
 
 `interactive` shows an exception inside its widget, where nbval doesn't see it.
 """
@@ -15,8 +15,8 @@ from tests.support.notebook import run
 @pytest.mark.parametrize(
     ("lesson", "cell_ids", "callback"),
     [
-        ("06_replication_and_elections", ("cell-23", "timeout-control"), "rerun_elections"),
-        ("07_log_replication_and_commit", ("latency-experiment", "distance-control"), "rerun_puts"),
+        ("04_replication_and_elections", ("cell-23", "timeout-control"), "rerun_elections"),
+        ("05_log_replication_and_commit", ("latency-experiment", "distance-control"), "rerun_puts"),
     ],
 )
 def test_slider_limits_give_different_plots(lesson, cell_ids, callback):

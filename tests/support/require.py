@@ -31,7 +31,7 @@ PACKAGES = {"rocksdb": ("rocksdict",)}
 PYODIDE = ROOT / ".tools" / "node_modules" / "pyodide"  # a browser's Python; `make tools`
 # KVCORE_REQUIRE=go requires the compiler too
 PART_OF = {"compiler": "go", "pyodide": "node", "firefox": "browser"}
-LESSONS = {"14": "go"}  # lessons that start programs which a machine may lack
+LESSONS = {"16": "go"}  # lessons that start programs which a machine may lack
 
 # program -> the argument that prints its version, and the oldest version that works
 MIN_VERSIONS: dict[str, tuple[str, tuple[int, int]]] = {

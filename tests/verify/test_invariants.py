@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from course.exercises.lesson07_commit.a_commit_rule import figure_8
+from course.exercises.lesson05_commit.a_commit_rule import figure_8
 from kvcore.raft.entry import Entry, EntryKind, HardState, Members
 from kvcore.raft.log import Log
 from kvcore.raft.rules import PAPER

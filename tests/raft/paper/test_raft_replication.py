@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from course.exercises.lesson07_commit.a_commit_rule import figure_8
+from course.exercises.lesson05_commit.a_commit_rule import figure_8
 from kvcore import limits
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log

@@ -1,0 +1,461 @@
+"""04b: check a voting rule for safety and liveness.
+
+The model checker searches the states of three servers for two leaders in one term, or a leader
+that lacks a committed entry. A table of small logs detects rules that deny necessary votes.
+
+A rule must not keep its own state, because a crash loses memory. To enforce this, each server
+gets a new copy of the function whenever it starts (`clone_function`).
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from copy import deepcopy
+from functools import partial
+from inspect import iscoroutinefunction
+from types import CellType, FunctionType
+from typing import Any, TypeAlias
+
+from msgspec.structs import replace
+from nats.errors import Error as NatsError
+
+from kvcore.cluster import BaseCluster
+from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_logs, defer_violation
+from kvcore.lab.cluster_diagrams import group_servers
+from kvcore.lab.exercise import exercise
+from kvcore.lab.feedback import Verdict, not_yet, passed
+from kvcore.lab.searches import Searches, search
+from kvcore.lab.simulated_check import in_simulation
+from kvcore.raft.messages import RequestVote
+from kvcore.raft.rules import PAPER, Rules, Voter
+from kvcore.verify.invariants import ELECTION_SAFETY
+from kvcore.verify.model_checker import FIGURE_8, Bounds, Counterexample, ModelChecker
+from kvcore.verify.raft_harness import RaftHarness
+from kvcore.viz.servercard import state_cards
+
+Rule: TypeAlias = Callable[[Voter, RequestVote], bool]
+
+SEARCHES: Searches = (
+    (Bounds(states=7_000), ()),
+    (Bounds(states=4_000, restarts=0), FIGURE_8),
+)
+
+LOGS = tuple((index, term) for index in range(1, 5) for term in range(1, index + 1))
+
+# Two-digit numbers detect rules that compare (index, term) as text.
+LOG_ENDS = (*LOGS, (9, 2), (10, 2), (12, 9), (12, 10), (40, 2))
+_ELECTION_SECONDS = 3.0
+_SAFETY_REQUIREMENT = "at most one leader per term, and every leader has all committed entries"
+
+
+@exercise(
+    "04b",
+    names=("can_grant_vote",),
+    seeds=2,
+    hints=(
+        "Ask two questions: have I already voted in this term, and is the candidate's log at least as up to date as mine?",
+        "me.voted_for applies only to me.term, and the same candidate may ask again. The log with the higher last term is more up to date; length only breaks a tie.",
+        "Return False if request.term == me.term and me.voted_for is neither '' nor request.sender. Otherwise the request's (last_term, last_index) must be at least the voter's.",
+    ),
+    wrong={
+        "votes_twice": "Your rule voted for two candidates in one term. Which field of `me` records the first vote?",
+        "vote_not_persisted": "Your function keeps its own record of votes, and a crash erased it. Which field of `me` holds the persisted vote?",
+        "prefers_longer_log": "An isolated leader can build a long log that it never replicates. Which number tells you whose entries are newer?",
+        "ignores_candidate_log": "The new leader lacks an entry that a majority had. How can a voter compare the candidate's log with its own?",
+        "ignores_log_length": "Both logs end in the same term, but the candidate's is shorter. What happens to the missing entries if it wins?",
+        "pre_vote_ignores_log": "A pre-vote asks whether you would grant the real vote. Would you, if the candidate's log lacks your entries?",
+        "denies_valid_candidate": "Your rule is safe, but the two remaining servers can never elect a leader. Which of them must grant its vote?",
+        "denies_repeated_request": "The reply was lost, so the same candidate asks again. Can granting the vote again create a second leader?",
+        "async_rule": "An async function returns a coroutine, which is always truthy. The arguments hold everything you need, so use a plain `def`.",
+        "keeps_vote_across_terms": "The vote in `me.voted_for` was cast in `me.term`. Does it apply to a later term?",
+    },
+    compare="Tuples compare the way Raft does: term first, then index. The longer solution tests one condition at a time. Both are stateless, because `me` holds everything they need.",
+)
+def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+    """Check the rule across a restart, in the model checker, on log pairs and in a cluster."""
+    if iscoroutinefunction(learner):
+        observed = "can_grant_vote returned a coroutine"
+        return not_yet(
+            observed, "True or False; the function is called, not awaited", hint="async_rule"
+        )
+    states = 0
+    for seed in seeds:
+        if not states:
+            rule = _coerce_to_bool(clone_function(learner))
+            verdict = _check_restart(learner, seed) if not _votes_twice(rule) else None
+            if verdict is not None:
+                return verdict
+            result = _model_check(rule, seed)
+            if isinstance(result, Verdict):
+                return result
+            states = result
+            verdict = _check_outdated_candidates(
+                _coerce_to_bool(clone_function(learner)), seed
+            ) or _check_liveness(_coerce_to_bool(clone_function(learner)), seed)
+            if verdict is not None:
+                return verdict
+        verdict = in_simulation(_check_in_cluster, clone_function(learner), seed=seed, servers=3)
+        if verdict is not None:
+            return verdict
+    return passed(
+        f"{states:,} states of three servers, a restart, {len(LOGS) ** 2} pairs of logs, and elections with your rule in one running server"
+    )
+
+
+def _coerce_to_bool(function: Any) -> Rule:
+    """Wrap the learner's function so that it always returns a bool."""
+    return lambda me, request: bool(function(me, request))
+
+
+def clone_function(function: Any) -> Any:
+    """Copy a function and its mutable state, as if it were loaded in a new process."""
+    if not isinstance(function, FunctionType):
+        return deepcopy(function)
+    namespace = dict(function.__globals__)
+    for name in function.__code__.co_names:
+        value = namespace.get(name)
+        if isinstance(value, list | dict | set):
+            namespace[name] = deepcopy(value)
+        elif isinstance(value, FunctionType) and value.__globals__ is function.__globals__:
+            namespace[name] = _copy_function(value, namespace)
+    clone = _copy_function(function, namespace)
+    namespace[function.__name__] = clone
+    return clone
+
+
+def _copy_function(function: FunctionType, namespace: dict[str, Any]) -> FunctionType:
+    cells = tuple(_copy_cell(cell) for cell in function.__closure__ or ())
+    copied = FunctionType(
+        function.__code__, namespace, function.__name__, deepcopy(function.__defaults__), cells
+    )
+    copied.__kwdefaults__ = deepcopy(function.__kwdefaults__)
+    copied.__dict__.update(deepcopy(function.__dict__))
+    return copied
+
+
+def _copy_cell(cell: CellType) -> CellType:
+    value = cell.cell_contents
+    return CellType(deepcopy(value) if isinstance(value, list | dict | set) else value)
+
+
+def _votes_twice(rule: Rule) -> bool:
+    """Return whether the rule votes twice in one term even without a restart."""
+    me = Voter(2, "", 1, 1)
+    requests = [RequestVote(name, 2, 1, 1) for name in ("n2", "n3")]
+    return rule(me, requests[0]) and rule(replace(me, voted_for="n2"), requests[1])
+
+
+def _check_restart(learner: Any, seed: int) -> Verdict | None:
+    """Check that n1 denies n3 its vote after voting for n2 and restarting."""
+    group = RaftHarness(
+        ("n1", "n2", "n3"),
+        seed=seed,
+        rules=lambda _: replace(PAPER, can_grant_vote=_coerce_to_bool(clone_function(learner))),
+        check_invariants=False,
+    )
+    group.start_election("n2")
+    group.deliver("n2", "n1")
+    group.deliver("n1", "n2")
+    group.drop()
+    group.restart("n1")
+    group.start_election("n3")
+    group.deliver("n3", "n1")
+    group.deliver("n1", "n3")
+    leaders = group.leaders
+    if len(leaders) < 2:
+        return None
+    return not_yet(
+        f"{leaders[0]} and {leaders[1]} both lead term {group[leaders[0]].term}: n1 voted, restarted, and voted again",
+        "one vote per term, even across a restart",
+        seed=seed,
+        hint="vote_not_persisted",
+        trace=group.trace,
+        diagram=defer_logs(group),
+    )
+
+
+def _model_check(rule: Rule, seed: int) -> Verdict | int:
+    """Return the number of states explored, or a verdict with the shortest counterexample."""
+    result = search(SEARCHES, lambda bounds: ModelChecker(3, Rules(can_grant_vote=rule), bounds))
+    return (
+        result.states
+        if result.counterexample is None
+        else _report_counterexample(result.counterexample, rule, seed)
+    )
+
+
+def _report_counterexample(counterexample: Counterexample, rule: Rule, seed: int) -> Verdict:
+    return not_yet(
+        f"after {len(counterexample.events)} events: {counterexample.evidence}",
+        _SAFETY_REQUIREMENT,
+        seed=seed,
+        hint="votes_twice" if counterexample.name == ELECTION_SAFETY else _choose_hint(rule),
+        trace=str(counterexample).splitlines(),
+        diagram=defer_violation(counterexample),
+    )
+
+
+def _choose_hint(rule: Rule) -> str:
+    """Return the hint key for the rule's mistake in comparing logs."""
+    me = Voter(5, "", 3, 3)
+    older_and_longer = rule(me, RequestVote("n2", 5, 4, 2))
+    older_and_shorter = rule(me, RequestVote("n2", 5, 2, 2))
+    if older_and_longer and not older_and_shorter:
+        return "prefers_longer_log"
+    return "ignores_candidate_log" if older_and_shorter else "ignores_log_length"
+
+
+def _check_outdated_candidates(rule: Rule, seed: int) -> Verdict | None:
+    """Check that outdated candidates are denied, on more logs than the model checker covers."""
+    for voter_log in LOG_ENDS:
+        for candidate_log in LOG_ENDS:
+            if _sort_key(candidate_log) >= _sort_key(voter_log):
+                continue
+            for is_pre in (False, True):
+                request = RequestVote("n2", 6, *candidate_log, is_pre=is_pre)
+                me = Voter(5 + (not is_pre), "", *voter_log)
+                if rule(me, request):
+                    vote_kind = "a pre-vote" if is_pre else "a vote"
+                    is_short = voter_log[1] == candidate_log[1]
+                    hint = (
+                        "ignores_log_length"
+                        if is_short
+                        else "prefers_longer_log"
+                        if candidate_log[0] > voter_log[0]
+                        else "ignores_candidate_log"
+                    )
+                    return _report_wrong_vote(
+                        f"granted {vote_kind} to a candidate whose log ends at {_describe_log_end(candidate_log)}; the voter's ends at {_describe_log_end(voter_log)}",
+                        "False: the candidate's log is less up to date",
+                        "pre_vote_ignores_log" if is_pre else hint,
+                        seed,
+                    )
+    return None
+
+
+def _sort_key(log: tuple[int, int]) -> tuple[int, int]:
+    return log[1], log[0]
+
+
+def _check_liveness(rule: Rule, seed: int) -> Verdict | None:
+    """Check that the rule grants the votes without which no leader can be elected."""
+    me, repeated = Voter(5, "n2", 3, 3), RequestVote("n2", 5, 3, 3)
+    for is_pre in (False, True):
+        later = RequestVote("n3", 6, 3, 3, is_pre=is_pre)
+        if not rule(me, later) and rule(replace(me, voted_for=""), later):
+            observed = f"denied a vote in term 6 because of a vote in term 5: {_describe_request(me, later)}"
+            return _report_wrong_vote(
+                observed,
+                "True: a server can vote again in each term",
+                "keeps_vote_across_terms",
+                seed,
+            )
+    if not rule(me, repeated) and rule(replace(me, voted_for=""), repeated):
+        observed = (
+            f"denied a repeated request from the same candidate: {_describe_request(me, repeated)}"
+        )
+        return _report_wrong_vote(
+            observed, "True: the first reply may have been lost", "denies_repeated_request", seed
+        )
+    for voter_log in LOGS:
+        for candidate_log in LOGS:
+            for is_pre in (False, True):
+                request = RequestVote("n2", 6, *candidate_log, is_pre=is_pre)
+                answers = (
+                    rule(Voter(5 + (not is_pre), "", *voter_log), request),
+                    rule(
+                        Voter(5 + (not is_pre), "", *candidate_log),
+                        replace(request, **_to_request_fields(voter_log)),
+                    ),
+                )
+                if not any(answers):
+                    return _report_wrong_vote(
+                        f"two servers are left, their logs end at {_describe_log_end(voter_log)} and {_describe_log_end(candidate_log)}, and neither votes for the other",
+                        "of any two servers, at least one can vote for the other",
+                        "denies_valid_candidate",
+                        seed,
+                    )
+    return None
+
+
+def _to_request_fields(log: tuple[int, int]) -> dict[str, Any]:
+    return {"last_index": log[0], "last_term": log[1]}
+
+
+def _describe_log_end(log: tuple[int, int]) -> str:
+    return f"entry {log[0]} of term {log[1]}"
+
+
+def _describe_request(me: Voter, request: RequestVote) -> str:
+    return f"{me} and {request}"
+
+
+def _report_wrong_vote(observed: str, required: str, hint: str, seed: int) -> Verdict:
+    return not_yet(
+        observed.partition(": Voter")[0], required, seed=seed, hint=hint, trace=[observed]
+    )
+
+
+async def _check_in_cluster(cluster: BaseCluster, rule: Any, seed: int) -> Verdict | None:
+    """Install the rule in a follower, crash the leader and check that puts resume."""
+    assert isinstance(cluster, SimulatedCluster)
+    client = await cluster.connect(reconnect_time_wait=0.05, max_reconnect_attempts=-1)
+    kv = await client.jetstream().create_key_value(bucket="flags", replicas=3)
+    await kv.put("dark", b"on")
+    simulation = cluster.simulation
+    leader = simulation.leader("KV_flags")
+    name = next(host for host in simulation.hosts if host != leader)
+    simulation.swap(name, can_grant_vote=_coerce_to_bool(rule))
+    await cluster.crash(leader)
+    await asyncio.sleep(_ELECTION_SECONDS)
+    try:
+        await kv.put("dark", b"off")
+    except (NatsError, TimeoutError) as error:
+        views = [str(view) for view in simulation.views("KV_flags")]
+        return not_yet(
+            f"with your rule in {name}, a put after {leader} crashed raised {type(error).__name__}",
+            f"a new leader within {_ELECTION_SECONDS:g} s: the vote of {name} is needed",
+            seed=seed,
+            hint="denies_valid_candidate",
+            trace=views,
+            diagram=partial(state_cards, group_servers(cluster, "flags")),
+        )
+    return None
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+def can_grant_vote_pairs(me, request):
+    """Vote once per term, and compare logs as (term, index) pairs."""
+    if request.term == me.term and me.voted_for not in ("", request.sender):
+        return False
+    return (request.last_term, request.last_index) >= (me.last_term, me.last_index)
+
+
+@solution
+def can_grant_vote_step_by_step(me, request):
+    """Test the conditions for granting a vote one at a time."""
+    if request.term < me.term:
+        return False
+    has_voted = request.term == me.term and me.voted_for != ""
+    if has_voted and me.voted_for != request.sender:
+        return False
+    if request.last_term != me.last_term:
+        return request.last_term > me.last_term
+    return request.last_index >= me.last_index
+
+
+# Wrong answers, which test the check.
+
+
+def _is_up_to_date(me, request):
+    return (request.last_term, request.last_index) >= (me.last_term, me.last_index)
+
+
+def _voted_for_another(me, request):
+    return request.term == me.term and me.voted_for not in ("", request.sender)
+
+
+@wrong_answer(hint="votes_twice")
+def can_grant_vote_always(me, request):
+    return True
+
+
+@wrong_answer(hint="votes_twice")
+def can_grant_vote_ignores_earlier_vote(me, request):
+    return _is_up_to_date(me, request)
+
+
+_VOTES: dict[int, str] = {}
+
+
+@wrong_answer(hint="vote_not_persisted")
+def can_grant_vote_global_state(me, request):
+    if not _is_up_to_date(me, request):
+        return False
+    return _VOTES.setdefault(request.term, request.sender) == request.sender
+
+
+@wrong_answer(hint="vote_not_persisted")
+def can_grant_vote_mutable_default(me, request, votes={}):  # noqa: B006
+    if votes.get(request.term, request.sender) != request.sender:
+        return False
+    votes[request.term] = request.sender
+    return _is_up_to_date(me, request)
+
+
+@wrong_answer(hint="prefers_longer_log")
+def can_grant_vote_prefers_longer_log(me, request):
+    return not _voted_for_another(me, request) and request.last_index >= me.last_index
+
+
+@wrong_answer(hint="ignores_candidate_log")
+def can_grant_vote_ignores_candidate_log(me, request):
+    return not _voted_for_another(me, request)
+
+
+@wrong_answer(hint="ignores_log_length")
+def can_grant_vote_ignores_log_length(me, request):
+    return not _voted_for_another(me, request) and request.last_term >= me.last_term
+
+
+@wrong_answer(hint="denies_valid_candidate")
+def can_grant_vote_never(me, request):
+    return False
+
+
+@wrong_answer(hint="denies_valid_candidate")
+def can_grant_vote_rejects_equal_log(me, request):
+    voter_log = (me.last_term, me.last_index)
+    return (
+        not _voted_for_another(me, request) and (request.last_term, request.last_index) > voter_log
+    )
+
+
+@wrong_answer(hint="denies_valid_candidate")
+def can_grant_vote_rejects_newer_shorter_log(me, request):
+    if _voted_for_another(me, request):
+        return False
+    return request.last_term >= me.last_term and request.last_index >= me.last_index
+
+
+@wrong_answer(hint="denies_repeated_request")
+def can_grant_vote_denies_repeated_request(me, request):
+    if request.term == me.term and me.voted_for:
+        return False
+    return _is_up_to_date(me, request)
+
+
+@wrong_answer(hint="keeps_vote_across_terms")
+def can_grant_vote_keeps_old_vote(me, request):
+    return me.voted_for in ("", request.sender) and _is_up_to_date(me, request)
+
+
+@wrong_answer(hint="ignores_log_length")
+def can_grant_vote_compared_as_text(me, request):
+    voter_log, candidate_log = (
+        f"{me.last_term}.{me.last_index}",
+        f"{request.last_term}.{request.last_index}",
+    )
+    return not _voted_for_another(me, request) and candidate_log >= voter_log
+
+
+@wrong_answer(hint="prefers_longer_log")
+def can_grant_vote_term_and_index_added(me, request):
+    voter_log, candidate_log = me.last_term + me.last_index, request.last_term + request.last_index
+    return not _voted_for_another(me, request) and candidate_log >= voter_log
+
+
+@wrong_answer(hint="pre_vote_ignores_log")
+def can_grant_vote_skips_log_check_in_later_term(me, request):
+    return request.term > me.term or (
+        not _voted_for_another(me, request) and _is_up_to_date(me, request)
+    )
+
+
+@wrong_answer(hint="async_rule")
+async def can_grant_vote_returns_coroutine(me, request):
+    return not _voted_for_another(me, request) and _is_up_to_date(me, request)

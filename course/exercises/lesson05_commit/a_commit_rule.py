@@ -1,0 +1,408 @@
+"""05a: check a commit rule against scripted schedules and the model checker.
+
+A rule can commit too little, so that puts are never acked, or too much, so that a committed
+entry is lost with its leader. The schedules cover partial replication in groups of two to five,
+a new leader with an entry from an earlier term, and Figure 8 of the Raft paper.
+"""
+
+import statistics
+from collections.abc import Callable, Iterable
+from random import Random
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from kvcore.custom_code import from_numpy
+from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import defer_logs, defer_violation
+from kvcore.lab.exercise import exercise
+from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.searches import Searches, search
+from kvcore.raft.log import Log
+from kvcore.raft.rules import PAPER, Rules
+from kvcore.verify.model_checker import FIGURE_8, Bounds, Counterexample, ModelChecker
+from kvcore.verify.raft_harness import RaftHarness
+
+Rule: TypeAlias = Callable[[tuple[int, ...], Log, int, int], int]
+SIZES = (5, 3, 4, 2)
+
+SEARCHES: Searches = (
+    (Bounds(states=10_000), ()),
+    (Bounds(terms=5, proposals=0, restarts=0, states=8_000), FIGURE_8),
+)
+
+
+class InvalidCommitIndexError(ValueError):
+    """The rule returned a non-integer or lowered the commit index."""
+
+
+@exercise(
+    "05a",
+    names=("advance_commit",),
+    seeds=8,
+    hints=(
+        "Ask two questions: what is the highest index on a majority, and what is that entry's term?",
+        "Sort `matches` and find the highest index that more than half have reached. Commit it only if its entry is from the leader's own term, and never return less than `commit`.",
+        "Let index be element len(matches) // 2 of sorted(matches, reverse=True). Return it if index > commit and log.term(index) == term; otherwise return commit.",
+    ),
+    wrong={
+        "waits_beyond_majority": "A majority has the entry, but the client is still waiting. How many servers does your rule wait for?",
+        "commits_on_append": "Only the leader has this entry. What happens to it if the leader dies?",
+        "commits_on_minority": "The servers that lack this entry are a majority. What happens to the entry if they elect a leader?",
+        "treats_half_as_majority": "Half is not a majority, because two halves need not overlap. Try your rule with an even number of servers.",
+        "commits_old_term_entry": "A majority has this entry, but it is from an earlier term. Could a server without it still win an election? See the logs at the end of show_trace.",
+        "waits_for_newest_entry": "Under load, there is always a newer entry that is not yet on a majority. Must older entries wait for it?",
+        "blocked_by_old_term_entry": "The last entry on a majority is from the leader's own term. Do the terms of earlier entries matter?",
+        "commit_index_decreases": "The commit index must never decrease, even if a new voter lags behind. What should you return when nothing new is on a majority?",
+        "wrong_return_type": "Always return an int: the new commit index or the current one.",
+    },
+    compare="One solution sorts the match indexes; the other counts replicas backward from the end of the log. Both check only one entry's term, because terms in a log never decrease.",
+)
+def check(rule: Rule, seeds: Iterable[int]) -> Verdict:
+    """Run the schedules for each seed, and the model checker once."""
+    count, states = 0, 0
+    for seed in seeds:
+        rng = Random(f"05a/{seed}")
+        for schedule in (
+            _check_majorities,
+            _check_pending_entry,
+            _check_inherited_entry,
+            _check_figure_8,
+            _check_added_voter,
+        ):
+            verdict = _run_schedule(schedule, rule, rng, seed)
+            if verdict is not None:
+                return verdict
+            count += 1
+        if not states:
+            result = search(SEARCHES, lambda bounds: ModelChecker(3, _build_rules(rule), bounds))
+            if result.counterexample is not None:
+                return _report_counterexample(result.counterexample, seed)
+            states = result.states
+    return passed(
+        f"no committed entry lost in {count} schedules and {states} states of three servers"
+    )
+
+
+ScheduleCheck: TypeAlias = Callable[[Rule, Random, int], Verdict | None]
+
+
+def _run_schedule(schedule: ScheduleCheck, rule: Rule, rng: Random, seed: int) -> Verdict | None:
+    try:
+        return schedule(rule, rng, seed)
+    except InvalidCommitIndexError as error:
+        hint = "commit_index_decreases" if "less than" in str(error) else "wrong_return_type"
+        return not_yet(str(error), "an index, at least commit", seed=seed, hint=hint)
+
+
+def _build_rules(rule: Rule) -> Rules:
+    def checked_rule(matches: tuple[int, ...], log: Log, term: int, commit: int) -> int:
+        new_commit = from_numpy(rule(matches, log, term, commit))
+        call = f"advance_commit({matches}, log, {term}, {commit})"
+        if type(new_commit) is not int:
+            raise InvalidCommitIndexError(f"{call} returned {short_repr(new_commit)}")
+        if new_commit < commit:
+            raise InvalidCommitIndexError(f"{call} returned {new_commit}, less than commit")
+        return new_commit
+
+    return replace(PAPER, advance_commit=checked_rule)
+
+
+def _start_group(rule: Rule, rng: Random, size: int) -> tuple[RaftHarness, list[str]]:
+    """Return a group of `size` servers and their names in random order."""
+    names = "abcde"[:size]
+    return RaftHarness(
+        names, rules=_build_rules(rule), batching=False, check_invariants=False
+    ), rng.sample(names, size)
+
+
+def _check_majorities(rule: Rule, rng: Random, seed: int) -> Verdict | None:
+    """Check that an entry commits exactly when it reaches a majority."""
+    for size in SIZES:
+        text = f"x={rng.randint(10, 99)}"
+        for reached in range(size):
+            group, (leader, *others) = _start_group(rule, rng, size)
+            group.elect(leader, *others)
+            group.exchange(leader)
+            index = group.put(leader, text)
+            group.put(leader, "y=1")  # so that the numbers in `matches` are further apart
+            group.put(leader, "y=2")
+            for name in others[:reached]:
+                group.exchange(leader, name)
+            replica_count, is_committed = reached + 1, index in group.committed
+            if is_committed == (replica_count > size // 2):
+                continue
+            hint = "waits_beyond_majority"
+            if is_committed:
+                hint = (
+                    "commits_on_append"
+                    if replica_count == 1
+                    else "treats_half_as_majority"
+                    if 2 * replica_count == size
+                    else "commits_on_minority"
+                )
+            return not_yet(
+                f"{size} servers, {text} is on {replica_count}: {'' if is_committed else 'not '}committed",
+                f"committed when more than half have it: {size // 2 + 1} of {size}",
+                seed=seed,
+                hint=hint,
+                trace=group.trace,
+                diagram=defer_logs(group),
+            )
+    return None
+
+
+def _check_pending_entry(rule: Rule, rng: Random, seed: int) -> Verdict | None:
+    """Check that an entry commits while a newer one is still in flight."""
+    group, (leader, *others) = _start_group(rule, rng, 3)
+    group.elect(leader, *others)
+    group.exchange(leader)
+    index = group.put(leader, f"x={rng.randint(10, 99)}")
+    for name in others:
+        group.deliver(leader, name)
+    group.put(leader, "y=1")
+    for name in others:
+        group.deliver(name, leader)
+    if index in group.committed:
+        return None
+    return not_yet(
+        f"entry {index} is on all three; the leader has just appended entry {index + 1}, and commit stays {group.state(leader).commit}",
+        f"commit {index}: that entry is on a majority",
+        seed=seed,
+        hint="waits_for_newest_entry",
+        trace=group.trace,
+        diagram=defer_logs(group),
+    )
+
+
+def _check_inherited_entry(rule: Rule, rng: Random, seed: int) -> Verdict | None:
+    """Check that a new leader's no-op also commits an entry from the previous term."""
+    group, (old, new, other) = _start_group(rule, rng, 3)
+    group.elect(old, new, other)
+    group.exchange(old)
+    index = group.put(old, f"x={rng.randint(10, 99)}")
+    group.deliver(old, new)
+    group.drop()  # the old leader never receives the reply
+    group.crash(old)
+    group.elect(new, other)
+    group.exchange(new, other)
+    commit, last = group.state(new).commit, group.state(new).log.last_index
+    if commit == last:
+        return None
+    return not_yet(
+        f"{new} leads; entries {index} (previous term) and {last} (own term) are on a majority, but commit stays {commit}",
+        f"commit {last}: both are committed",
+        seed=seed,
+        hint="blocked_by_old_term_entry",
+        trace=group.trace,
+        diagram=defer_logs(group),
+    )
+
+
+def _check_figure_8(rule: Rule, rng: Random, seed: int) -> Verdict | None:
+    """Check that the entry overwritten in Figure 8 of the Raft paper was not committed."""
+    group, names = _start_group(rule, rng, 5)
+    figure_8(group, "".join(names))
+    if not (broken := find_lost_commit(group)):
+        return None
+    return not_yet(
+        broken,
+        "every later leader has all committed entries",
+        seed=seed,
+        hint="commits_old_term_entry",
+        trace=[*skip_setup(group.trace), "final logs (index.term):"]
+        + ["  " + format_log(group, name) for name in sorted(names)],
+        diagram=defer_logs(group),
+    )
+
+
+def _check_added_voter(rule: Rule, rng: Random, _seed: int) -> None:
+    """Raise InvalidCommitIndexError if a new, lagging voter makes the commit index decrease."""
+    group, (leader, *others) = _start_group(rule, rng, 3)
+    group.elect(leader, *others)
+    commit = group.put(leader, "x=1")
+    matches = (commit, commit, commit - 1, 0)  # a majority of three is not a majority of four
+    _build_rules(rule).advance_commit(matches, group.state(leader).log, group[leader].term, commit)
+
+
+def find_lost_commit(group: RaftHarness) -> str:
+    """Describe a committed entry that a later leader lacks, or return "" if there is none."""
+    for index, (entry, committer) in group.committed.items():
+        for name in group.leaders:
+            term = group[name].term
+            if term > entry.term and group.state(name).log.term(index) != entry.term:
+                return f"{committer} committed {entry.data.decode()} (entry {index}); {name}, leader of term {term}, doesn't have it"
+    return ""
+
+
+def skip_setup(lines: list[str]) -> list[str]:
+    """Drop the trace lines before the first append."""
+    starts = (position for position, line in enumerate(lines) if "appends entry" in line)
+    return lines[next(starts, 0) :]
+
+
+def format_log(group: RaftHarness, name: str) -> str:
+    """Format a server's log as one line of index.term pairs."""
+    entries = group.state(name).log.entries
+    return f"{name}  " + " ".join(f"{entry.index}.{entry.term}" for entry in entries)
+
+
+def figure_8(group: RaftHarness, names: str = "abcde") -> None:
+    """Play Figure 8 of the Raft paper on a group without batching."""
+    a, b, c, d, e = tuple(names)
+    group.elect(a, b, c)
+    group.exchange(a)
+    group.put(a, "x=1")  # (a) the entry reaches b alone
+    group.deliver(a, b)
+    group.drop()
+    group.crash(a)
+    group.elect(e, c, d)  # (b) e is elected but replicates nothing
+    group.drop()
+    group.crash(e)
+    group.restart(a)
+    group.elect(a, b, c)  # (c) a is reelected and replicates x=1 to c
+    group.deliver(a, b)
+    group.deliver(b, a)  # a learns that b has x=1
+    while group.state(c).log.term(3) != 2:  # the term in which x=1 was put
+        group.deliver(a, c)
+        group.deliver(c, a)
+    group.drop()
+    group.crash(a)
+    group.restart(e)
+    group.elect(e, c, d)  # (d) e's last term is later than c's and d's
+    group.exchange(e, b)
+    group.exchange(e, c)
+
+
+def _report_counterexample(finding: Counterexample, seed: int) -> Verdict:
+    return not_yet(
+        f"{finding.name}: {finding.evidence}",
+        "every later leader has all committed entries",
+        seed=seed,
+        hint="commits_old_term_entry",
+        trace=str(finding).splitlines(),
+        diagram=defer_violation(finding),
+    )
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+def advance_commit_by_sorting(matches, log, term, commit):
+    """Sort the match indexes and take the middle one."""
+    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
+    if majority_index > commit and log.term(majority_index) == term:
+        return majority_index
+    return commit
+
+
+@solution
+def advance_commit_count_from_the_end(matches, log, term, commit):
+    """Count each entry's replicas, starting from the end of the log."""
+    for index in range(log.last_index, commit, -1):
+        replica_count = sum(match >= index for match in matches)
+        if 2 * replica_count > len(matches):
+            return index if log.term(index) == term else commit
+    return commit
+
+
+# Wrong answers, which test the check.
+
+
+def _commit_if_own_term(majority_index, log, term, commit):
+    return (
+        majority_index if majority_index > commit and log.term(majority_index) == term else commit
+    )
+
+
+@wrong_answer(hint="waits_beyond_majority")
+def advance_commit_requires_all_voters(matches, log, term, commit):
+    return _commit_if_own_term(min(matches), log, term, commit)
+
+
+@wrong_answer(hint="waits_beyond_majority")
+def advance_commit_one_more_than_a_majority(matches, log, term, commit):
+    position = min(len(matches) - 1, len(matches) // 2 + 1)
+    return _commit_if_own_term(sorted(matches, reverse=True)[position], log, term, commit)
+
+
+@wrong_answer(hint="waits_beyond_majority")
+def advance_commit_never(matches, log, term, commit):
+    return max(commit, 0)
+
+
+@wrong_answer(hint="commits_on_append")
+def advance_commit_on_leader_append(matches, log, term, commit):
+    return _commit_if_own_term(max(matches), log, term, commit)
+
+
+@wrong_answer(hint="commits_on_append")
+def advance_commit_last_index(matches, log, term, commit):
+    return log.last_index
+
+
+@wrong_answer(hint="commits_on_minority")
+def advance_commit_one_less_than_a_majority(matches, log, term, commit):
+    position = max(0, len(matches) // 2 - 1)
+    return _commit_if_own_term(sorted(matches, reverse=True)[position], log, term, commit)
+
+
+@wrong_answer(hint="treats_half_as_majority")
+def advance_commit_accepts_half(matches, log, term, commit):
+    return _commit_if_own_term(sorted(matches)[len(matches) // 2], log, term, commit)
+
+
+@wrong_answer(hint="commits_old_term_entry")
+def advance_commit_any_term(matches, log, term, commit):
+    return max(commit, sorted(matches, reverse=True)[len(matches) // 2])
+
+
+@wrong_answer(hint="commits_old_term_entry")
+def advance_commit_checks_last_entry_term(matches, log, term, commit):
+    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
+    return majority_index if majority_index > commit and log.last_term == term else commit
+
+
+@wrong_answer(hint="commits_old_term_entry")
+def advance_commit_counts_any_term(matches, log, term, commit):
+    index = commit
+    while 2 * sum(match > index for match in matches) > len(matches):
+        index += 1
+    return index
+
+
+@wrong_answer(hint="blocked_by_old_term_entry")
+def advance_commit_checks_next_entry_term(matches, log, term, commit):
+    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
+    return majority_index if majority_index > commit and log.term(commit + 1) == term else commit
+
+
+@wrong_answer(hint="treats_half_as_majority")
+def advance_commit_median(matches, log, term, commit):
+    return _commit_if_own_term(int(statistics.median(matches)), log, term, commit)
+
+
+@wrong_answer(hint="waits_for_newest_entry")
+def advance_commit_waits_for_newest_entry(matches, log, term, commit):
+    replica_count = sum(match >= log.last_index for match in matches)
+    return log.last_index if 2 * replica_count > len(matches) and log.last_term == term else commit
+
+
+@wrong_answer(hint="commit_index_decreases")
+def advance_commit_resets_to_zero(matches, log, term, commit):
+    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
+    return majority_index if log.term(majority_index) == term else 0
+
+
+@wrong_answer(hint="wrong_return_type")
+def advance_commit_returns_none(matches, log, term, commit):
+    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
+    if majority_index > commit and log.term(majority_index) == term:
+        return majority_index
+    return None
+
+
+@wrong_answer(hint="wrong_return_type")
+def advance_commit_returns_bool(matches, log, term, commit):
+    return sum(match > commit for match in matches) > len(matches) // 2

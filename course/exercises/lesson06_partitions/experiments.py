@@ -1,0 +1,45 @@
+"""Helpers for lesson 06, and the mapping of measurements to prediction options."""
+
+from typing import cast
+
+from course.exercises.lesson06_partitions.scenarios import Rule, try_rule
+from kvcore.lab.answers import right_answers
+from kvcore.lab.feedback import print_message
+from kvcore.lab.predictions import ExpectedOutcome
+from kvcore.lab.stubs import is_stub
+
+
+def _classify_acks(green: str, blue: str) -> str:
+    """Return the option that names the acked puts."""
+    acks = green.startswith("acked"), blue.startswith("acked")
+    return {
+        (True, True): "both",
+        (True, False): "only green",
+        (False, True): "only blue",
+        (False, False): "neither",
+    }[acks]
+
+
+def _strip_error_name(reply: str) -> str:
+    return reply.partition(" (")[0]
+
+
+OUTCOMES = {
+    "06.cut": ExpectedOutcome("neither", _classify_acks),
+    "06.heal": ExpectedOutcome("navy"),
+    "06.read": ExpectedOutcome("no value", _strip_error_name),
+    "06.late": ExpectedOutcome("green"),
+}
+
+
+def show_rule_trial(at_append: Rule, *, seed: int = 1) -> None:
+    """Run a commit rule in an isolated leader and print the events.
+
+    Use the reference solution if `at_append` is still a stub.
+    """
+    if is_stub(at_append):
+        print_message("at_append: the reference (06b: not attempted)")
+        at_append = cast("Rule", right_answers("06b")[0].ordered(("at_append",))[0])
+    else:
+        print_message("at_append: yours")
+    print_message("\n".join(try_rule(at_append, seed).lines()))

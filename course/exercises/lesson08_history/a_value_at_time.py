@@ -1,0 +1,546 @@
+"""Exercise 08a: find a key's value at a past time, or report that it is unknowable."""
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import datetime, timedelta
+from random import Random
+from typing import Any, TypeAlias
+
+from msgspec.structs import replace
+from nats.js.errors import KeyNotFoundError, NoKeysError
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
+from kvcore.lab.exercise import exercise
+from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.structs import FrozenStruct
+
+UNKNOWABLE = "unknowable"
+DEPTHS = (4, 3, 5)
+COMMON_LIMITS = (5, 3, 4, 64, 10)  # History limits that a learner might hard-code.
+
+KEYS = (
+    "limit",
+    "flag",
+    "mode",
+    "mode.eu",
+    "note",
+    "theme",
+    "ghost",
+    "never",
+)  # Checked in this order.
+
+AsOfResult: TypeAlias = bytes | str | None
+
+
+class TimedWrite(FrozenStruct):
+    """One write to a key: its timestamp, operation and value (None for a tombstone)."""
+
+    timestamp: datetime
+    operation: str
+    value: bytes | None
+
+
+class KeyTimeline(FrozenStruct):
+    """Every write to a key, the number still retained, and the times to query."""
+
+    key: str
+    depth: int
+    writes: tuple[TimedWrite, ...]
+    retained_count: int
+    query_times: tuple[datetime, ...]
+
+    @property
+    def retained(self) -> tuple[TimedWrite, ...]:
+        """The writes that `kv.history` still returns."""
+        return self.writes[len(self.writes) - self.retained_count :]
+
+    def value_at(self, timestamp: datetime) -> AsOfResult:
+        """Return the key's actual value at `timestamp`."""
+        before = [write for write in self.writes if write.timestamp <= timestamp]
+        return before[-1].value if before else None
+
+    def allowed(self, timestamp: datetime) -> tuple[AsOfResult, ...]:
+        """Return the results that the retained messages justify at `timestamp`."""
+        if any(write.timestamp <= timestamp for write in self.retained):
+            return (self.value_at(timestamp),)
+        if self.retained_count < len(self.writes) or (
+            self.retained and self.retained[0].operation == "purge"
+        ):
+            return (UNKNOWABLE,)
+        return (None, UNKNOWABLE) if self.retained_count == self.depth else (None,)
+
+
+def _generate_script(rng: Random, depth: int) -> list[tuple[str, str]]:
+    """Interleave the keys' writes at random, preserving the order within each key."""
+    operations = {
+        "limit": ["put"] * 2 + ["delete"] + ["put"] * depth,
+        "flag": ["put", "put", "purge", "put"][: max(3, depth - 1)],
+        "mode": ["put", "delete"],
+        "mode.eu": ["put", "delete", "put"][: max(2, depth - 1)],
+        "note": ["put", "empty"],
+        "theme": ["put"],
+        "ghost": ["delete", "put"],
+    }
+    remaining = {key: list(kinds) for key, kinds in operations.items()}
+    script = []
+    while remaining:
+        key = rng.choice(list(remaining))
+        script.append((remaining[key].pop(0), key))
+        remaining = {name: kinds for name, kinds in remaining.items() if kinds}
+    return script
+
+
+async def _populate_bucket(
+    cluster: BaseCluster, rng: Random, depth: int
+) -> tuple[KeyValue, list[KeyTimeline]]:
+    """Write a random script to a new bucket, and return the bucket and each key's timeline."""
+    js = (await cluster.connect()).jetstream()
+    kv = await js.create_key_value(bucket="limits", history=depth)
+    script = _generate_script(rng, depth)
+    writes: dict[str, list[TimedWrite]] = {key: [] for key in KEYS}
+    query_times: dict[str, list[datetime]] = {key: [] for key in KEYS}
+    for number, (kind, key) in enumerate(script, start=1):
+        query_times[key].append(await _advance_clock(cluster, rng))
+        await _advance_clock(cluster, rng)
+        value = b"" if kind == "empty" else f"{key[:2]}{number}".encode()
+        if kind in ("put", "empty"):
+            await kv.put(key, value)
+        else:
+            await (kv.delete(key) if kind == "delete" else kv.purge(key))
+        is_tombstone = kind in ("delete", "purge")
+        created = (await kv.history(key))[-1].created
+        assert isinstance(created, datetime)
+        writes[key].append(TimedWrite(created, kind, None if is_tombstone else value))
+        await _advance_clock(cluster, rng)
+    now = await _advance_clock(cluster, rng)
+    timelines = []
+    for key in KEYS:
+        retained_count = await _count_retained(kv, key)
+        timelines.append(
+            KeyTimeline(key, depth, tuple(writes[key]), retained_count, (*query_times[key], now))
+        )
+    return kv, timelines
+
+
+async def _advance_clock(cluster: BaseCluster, rng: Random) -> datetime:
+    await asyncio.sleep(rng.randint(1, 9) * 60)
+    return cluster.now()
+
+
+async def _count_retained(kv: KeyValue, key: str) -> int:
+    try:
+        return len(await kv.history(key))
+    except NoKeysError:
+        return 0
+
+
+@exercise(
+    "08a",
+    names=("as_of",),
+    seeds=3,
+    hints=(
+        "Which entries in kv.history existed at t? If none did, could older entries have been removed?",
+        "Use the newest entry created at or before t. If there is none, check whether the history limit or a purge could have removed older entries. If not, the key had no value.",
+        "Read kv.history(key), treating NoKeysError as []. Take the last entry with created <= t, and return its value, or None for a tombstone. With no such entry, return UNKNOWABLE if entries[0] is a PURGE or the count equals (await kv.status()).history. Otherwise return None.",
+    ),
+    wrong={
+        "assumes_delete_erases": "Does a delete remove older values? Print kv.history for this key: is its value at t still there?",
+        "returns_current_value": "That is the key's current value. Each entry has .created: which entries existed at t?",
+        "returns_later_entry": "That entry was written after t, so no client could have read it then.",
+        "overlooks_trimmed_history": "No message that old is retained, but some existed. Does a missing message prove that the key had no value?",
+        "treats_purge_as_delete": "The key's oldest message is a purge tombstone. What did the purge remove?",
+        "needlessly_unknowable": "An entry from before t is retained. Could the key have changed between that entry and t without leaving a message?",
+        "assumes_trimmed_history": "This key has fewer messages than the history limit. Could the limit have removed any?",
+        "assumes_value_before_delete": "The oldest message is a delete, and the history is not full. Can a client delete a key that never had a value?",
+        "hard_coded_history": "The history limit differs between buckets. Where can you read it?",
+        "ignores_tombstone": "Tombstones and empty puts both have an empty value. Which attribute distinguishes them?",
+        "treats_empty_as_deleted": "An empty value is still a value. What distinguishes an empty put from a tombstone?",
+        "mishandles_missing_key": "kv.history raises NoKeysError for a key with no messages. What should as_of return for such a key?",
+        "wrong_return_type": "Return the value as bytes, or None, or UNKNOWABLE.",
+        "excludes_entry_at_t": "An entry was created exactly at t. Does your comparison include it?",
+    },
+    compare="One solution scans backward, and the other replays the entries in order. Both need the bucket's history limit, which the messages alone don't reveal.",
+)
+def check(as_of: Any, seeds: Iterable[int]) -> Verdict:
+    """Query every key between its writes, in a new bucket for each seed."""
+    count = 0
+    for seed in seeds:
+        verdict = in_simulation(_check_bucket, as_of, seed=seed)
+        if isinstance(verdict, Verdict):
+            is_hard_coded = verdict.hint == "overlooks_trimmed_history" and _has_hard_coded_limit(
+                as_of, seed
+            )
+            return replace(verdict, hint="hard_coded_history") if is_hard_coded else verdict
+        count += verdict
+    return passed(f"{count} point-in-time reads of {len(KEYS)} keys match the retained history")
+
+
+async def _check_bucket(cluster: BaseCluster, as_of: Any, seed: int) -> Verdict | int:
+    rng = Random(seed)
+    depth = DEPTHS[(seed - 1) % len(DEPTHS)]
+    kv, timelines = await _populate_bucket(cluster, rng, depth)
+    for timeline in timelines:
+        for timestamp in timeline.query_times:
+            allowed = timeline.allowed(timestamp)
+            try:
+                result = await call_answer(as_of, kv, timeline.key, timestamp)
+            except NoKeysError:
+                return _build_verdict("NoKeysError", allowed, timeline, timestamp, seed)
+            if not _is_allowed(result, allowed):
+                return _build_verdict(result, allowed, timeline, timestamp, seed)
+    verdict = await _check_exact_time(kv, as_of, timelines[0], seed)
+    return verdict or sum(len(timeline.query_times) for timeline in timelines)
+
+
+async def _check_exact_time(
+    kv: KeyValue, as_of: Any, timeline: KeyTimeline, seed: int
+) -> Verdict | None:
+    write = timeline.writes[-1]
+    result = await call_answer(as_of, kv, timeline.key, write.timestamp)
+    if result == write.value:
+        return None
+    verdict = _build_verdict(result, (write.value,), timeline, write.timestamp, seed)
+    return replace(verdict, hint="excludes_entry_at_t")
+
+
+def _has_hard_coded_limit(as_of: Any, seed: int) -> bool:
+    """Return whether `as_of` detects trimming at some common limit, implying a hard-coded one."""
+    return any(in_simulation(_detects_trimming, as_of, depth, seed=seed) for depth in COMMON_LIMITS)
+
+
+async def _detects_trimming(cluster: BaseCluster, as_of: Any, depth: int, _seed: int) -> bool:
+    """Return whether `as_of` reports UNKNOWABLE for a time before a trimmed first put."""
+    js = (await cluster.connect()).jetstream()
+    kv = await js.create_key_value(bucket="limits", history=depth)
+    start_time = cluster.now()
+    await asyncio.sleep(60)
+    for number in range(depth + 1):
+        await kv.put("limit", b"%d" % number)
+    return bool(await call_answer(as_of, kv, "limit", start_time) == UNKNOWABLE)
+
+
+def _is_allowed(result: object, allowed: tuple[AsOfResult, ...]) -> bool:
+    return any(type(result) is type(candidate) and result == candidate for candidate in allowed)
+
+
+def _build_verdict(
+    result: object,
+    allowed: tuple[AsOfResult, ...],
+    timeline: KeyTimeline,
+    timestamp: datetime,
+    seed: int,
+) -> Verdict:
+    when = f"{timestamp:%H:%M:%S}"
+    return not_yet(
+        f"as_of(kv, {timeline.key!r}, {when}) returned {short_repr(result)}, history is {timeline.depth}",
+        f"{short_repr(allowed[0])}; the trace lists every write",
+        seed=seed,
+        hint=_diagnose(result, allowed, timeline, timestamp),
+        trace=_format_trace(timeline, timestamp),
+        diagram=_defer_history(timeline, timestamp),
+    )
+
+
+def _format_trace(timeline: KeyTimeline, timestamp: datetime) -> list[str]:
+    """Format the query time and all writes to the key, marking the removed ones."""
+    lines = [f"key {timeline.key!r}, history {timeline.depth}; read as of {timestamp:%H:%M:%S}"]
+    removed_count = len(timeline.writes) - timeline.retained_count
+    for index, write in enumerate(timeline.writes):
+        value = "" if write.value is None else repr(write.value)
+        note = "   (removed)" if index < removed_count else ""
+        lines.append(f"  {write.timestamp:%H:%M:%S}  {write.operation:<7} {value}{note}")
+    return lines if timeline.writes else [*lines, "  nothing was ever written"]
+
+
+def _diagnose(
+    result: object, allowed: tuple[AsOfResult, ...], timeline: KeyTimeline, timestamp: datetime
+) -> str:
+    """Return the hint key that explains a wrong `as_of` result."""
+    if result == "NoKeysError":
+        return "mishandles_missing_key"
+    if not isinstance(result, bytes | str | None) or (
+        isinstance(result, str) and result != UNKNOWABLE
+    ):
+        return "wrong_return_type"
+    expected = allowed[0]
+    if result == UNKNOWABLE:
+        if any(write.timestamp <= timestamp for write in timeline.retained):
+            return "needlessly_unknowable"
+        if timeline.retained and timeline.retained[0].operation == "delete":
+            return "assumes_value_before_delete"
+        return (
+            "hard_coded_history"
+            if timeline.retained_count > min(DEPTHS) - 1
+            else "assumes_trimmed_history"
+        )
+    if expected == UNKNOWABLE:
+        return _diagnose_false_certainty(result, timeline)
+    if expected is None:
+        return (
+            "ignores_tombstone"
+            if result == b""
+            else _diagnose_wrong_value(result, timeline, timestamp)
+        )
+    if result is None:
+        return "treats_empty_as_deleted" if expected == b"" else "assumes_delete_erases"
+    return _diagnose_wrong_value(result, timeline, timestamp)
+
+
+def _diagnose_false_certainty(result: object, timeline: KeyTimeline) -> str:
+    """Return the hint key for a definite result where UNKNOWABLE was required."""
+    if result is not None:
+        return (
+            "returns_current_value"
+            if result == timeline.writes[-1].value
+            else "returns_later_entry"
+        )
+    return (
+        "treats_purge_as_delete"
+        if timeline.retained[0].operation == "purge"
+        else "overlooks_trimmed_history"
+    )
+
+
+def _diagnose_wrong_value(result: object, timeline: KeyTimeline, timestamp: datetime) -> str:
+    if result == timeline.writes[-1].value:
+        return "returns_current_value"
+    after = [write.value for write in timeline.writes if write.timestamp > timestamp]
+    if result in after:
+        return "returns_later_entry"
+    return "assumes_delete_erases" if result is None else ""
+
+
+def _defer_history(timeline: KeyTimeline, timestamp: datetime) -> DeferredDiagram:
+    removed_count = len(timeline.writes) - timeline.retained_count
+    entries = (
+        build_strip_entry(
+            number, timeline.key, write.value, write.operation, is_removed=number <= removed_count
+        )
+        for number, write in enumerate(timeline.writes, start=1)
+    )
+    earlier = sum(write.timestamp <= timestamp for write in timeline.writes)
+    return defer_strip(
+        entries,
+        f"The writes to {timeline.key!r} in order, {earlier} of them before {timestamp:%H:%M:%S}",
+    )
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+async def as_of_walk_back(kv, key, t):
+    """Scan backward to the newest entry that existed at t."""
+    try:
+        entries = await kv.history(key)
+    except NoKeysError:
+        return None
+    for entry in reversed(entries):
+        if entry.created <= t:
+            return None if entry.operation else entry.value
+    depth = (await kv.status()).history
+    if entries[0].operation == "PURGE" or len(entries) == depth:
+        return UNKNOWABLE
+    return None
+
+
+@solution
+async def as_of_play_forward(kv, key, t):
+    """Start from what is known before the first entry, and replay the entries up to t."""
+    limit = (await kv.status()).history
+    entries = []
+    with suppress(NoKeysError):
+        entries = await kv.history(key)
+    complete = len(entries) < limit and not (entries and entries[0].operation == "PURGE")
+    value = None if complete else UNKNOWABLE
+    for entry in entries:
+        if entry.created > t:
+            break
+        value = None if entry.operation else entry.value
+    return value
+
+
+# Wrong answers, which test the check.
+
+
+async def _read_history(kv, key):
+    try:
+        return await kv.history(key)
+    except NoKeysError:
+        return []
+
+
+def _get_value(entry):
+    return None if entry.operation else entry.value
+
+
+async def _infer_initial_value(kv, entries, depth=None):
+    if depth is None:
+        depth = (await kv.status()).history
+    lost = entries and (entries[0].operation == "PURGE" or len(entries) >= depth)
+    return UNKNOWABLE if lost else None
+
+
+@wrong_answer(hint="assumes_delete_erases")
+async def as_of_assumes_delete_erases_history(kv, key, t):
+    entries = await _read_history(kv, key)
+    deletes = [entry.created for entry in entries if entry.operation == "DEL"]
+    if deletes and t < deletes[-1]:
+        return None
+    earlier = [entry for entry in entries if entry.created <= t]
+    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries)
+
+
+@wrong_answer(hint="returns_current_value")
+async def as_of_current_value(kv, key, t):
+    try:
+        return (await kv.get(key)).value
+    except KeyNotFoundError:
+        return None
+
+
+@wrong_answer(hint="returns_current_value")
+async def as_of_newest_entry(kv, key, t):
+    entries = await _read_history(kv, key)
+    return _get_value(entries[-1]) if entries else None
+
+
+@wrong_answer(hint="returns_later_entry")
+async def as_of_falls_back_to_oldest_entry(kv, key, t):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t] or entries[:1]
+    return _get_value(earlier[-1]) if earlier else None
+
+
+@wrong_answer(hint="returns_later_entry")
+async def as_of_returns_later_entry(kv, key, t):
+    for entry in await _read_history(kv, key):
+        if entry.created >= t:
+            return _get_value(entry)
+    return None
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def as_of_ignores_trimming(kv, key, t):
+    earlier = [entry for entry in await _read_history(kv, key) if entry.created <= t]
+    return _get_value(earlier[-1]) if earlier else None
+
+
+async def _read_assuming_depth(kv, key, t, depth):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries, depth)
+
+
+@wrong_answer(hint="hard_coded_history")
+async def as_of_assumes_history_limit_5(kv, key, t):
+    return await _read_assuming_depth(kv, key, t, 5)
+
+
+@wrong_answer(hint="hard_coded_history")
+async def as_of_assumes_history_limit_64(kv, key, t):
+    return await _read_assuming_depth(kv, key, t, 64)
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def as_of_detects_purge_but_not_trimming(kv, key, t):
+    return await _read_assuming_depth(kv, key, t, 65)
+
+
+@wrong_answer(hint="hard_coded_history")
+async def as_of_assumes_history_limit_3(kv, key, t):
+    return await _read_assuming_depth(kv, key, t, 3)
+
+
+@wrong_answer(hint="assumes_trimmed_history")
+async def as_of_always_assumes_trimming(kv, key, t):
+    return await _read_assuming_depth(kv, key, t, 1)
+
+
+@wrong_answer(hint="assumes_value_before_delete")
+async def as_of_assumes_value_before_delete(kv, key, t):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    if not earlier and entries and entries[0].operation:
+        return UNKNOWABLE
+    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries)
+
+
+@wrong_answer(hint="returns_later_entry")
+async def as_of_backdates_oldest_entry(kv, key, t):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    if earlier or not entries:
+        return _get_value(earlier[-1]) if earlier else None
+    return _get_value(entries[0]) or await _infer_initial_value(kv, entries)
+
+
+@wrong_answer(hint="returns_current_value")
+async def as_of_current_revision(kv, key, t):
+    try:
+        entry = await kv.get(key)
+    except KeyNotFoundError:
+        return None
+    return (await kv.get(key, revision=entry.revision)).value
+
+
+@wrong_answer(hint="treats_purge_as_delete")
+async def as_of_purge_is_a_delete(kv, key, t):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    if earlier:
+        return _get_value(earlier[-1])
+    return UNKNOWABLE if len(entries) == (await kv.status()).history else None
+
+
+@wrong_answer(hint="needlessly_unknowable")
+async def as_of_gives_up_on_full_history(kv, key, t):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    if await _infer_initial_value(kv, entries) or not earlier:
+        return await _infer_initial_value(kv, entries)
+    return _get_value(earlier[-1])
+
+
+@wrong_answer(hint="ignores_tombstone")
+async def as_of_returns_tombstone_payload(kv, key, t):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    return earlier[-1].value if earlier else await _infer_initial_value(kv, entries)
+
+
+@wrong_answer(hint="treats_empty_as_deleted")
+async def as_of_empty_is_deleted(kv, key, t):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    return earlier[-1].value or None if earlier else await _infer_initial_value(kv, entries)
+
+
+@wrong_answer(hint="mishandles_missing_key")
+async def as_of_raises_for_missing_key(kv, key, t):
+    entries = await kv.history(key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries)
+
+
+@wrong_answer(hint="wrong_return_type")
+async def as_of_returns_text(kv, key, t):
+    value = await _read_assuming_depth(kv, key, t, (await kv.status()).history)
+    return value.decode() if isinstance(value, bytes) else value
+
+
+@wrong_answer(hint="wrong_return_type")
+async def as_of_returns_entry(kv, key, t):
+    entries = await _read_history(kv, key)
+    earlier = [entry for entry in entries if entry.created <= t]
+    return earlier[-1] if earlier else await _infer_initial_value(kv, entries)
+
+
+@wrong_answer(hint="excludes_entry_at_t")
+async def as_of_strictly_before(kv, key, t):
+    return await as_of_walk_back(kv, key, t - timedelta(microseconds=1))

@@ -1,0 +1,599 @@
+"""Exercise 09a: an eventually consistent local cache of a bucket.
+
+The check records nats-py watcher deliveries in four scenarios: existing data, an empty bucket, a
+disconnect followed by a crash, and two overlapping watchers. It feeds them to the learner's cache,
+checks `ready` after each delivery, and finally compares every key with the bucket.
+"""
+
+import asyncio
+from collections.abc import Coroutine, Iterable, Sequence
+from dataclasses import replace
+from functools import lru_cache
+from random import Random
+from typing import Any, TypeAlias
+
+from nats.aio.client import Client
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.custom_code import from_numpy
+from kvcore.lab.answers import solution, wrong_answer
+from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
+from kvcore.lab.cluster_diagrams import bucket_log
+from kvcore.lab.exercise import exercise
+from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.simulated_check import in_simulation
+from kvcore.structs import FrozenStruct
+
+Deliveries: TypeAlias = Sequence[KeyValue.Entry | None]
+KEYS = ("limit", "mode", "note", "theme", "zone", "zone.eu", "never")  # Checked in this order.
+BUCKET = "copy"
+
+
+class CacheCase(FrozenStruct):
+    """A scenario's description, recorded deliveries and final bucket contents."""
+
+    scenario: str
+    deliveries: tuple[KeyValue.Entry | None, ...]
+    expected: dict[str, bytes | None]
+
+
+class _WatchRecorder:
+    """A background task that records a watcher's deliveries."""
+
+    def __init__(self, watcher: KeyValue.KeyWatcher) -> None:
+        self.deliveries: list[KeyValue.Entry | None] = []
+        self._task = asyncio.create_task(self._collect(watcher))
+
+    async def _collect(self, watcher: KeyValue.KeyWatcher) -> None:
+        async for entry in watcher:
+            self.deliveries.append(entry)
+
+    async def settle(self) -> int:
+        """Wait for in-flight deliveries, and return the total number received."""
+        await asyncio.sleep(0.5)
+        return len(self.deliveries)
+
+
+class _ScriptWriter:
+    """A script runner: "key" puts a random value, "key-" deletes and "key!" purges."""
+
+    def __init__(self, kv: KeyValue, rng: Random) -> None:
+        self._kv, self._rng = kv, rng
+
+    async def __call__(self, *lines: str) -> None:
+        for line in lines:
+            if line.endswith("-"):
+                await self._kv.delete(line[:-1])
+            elif line.endswith("!"):
+                await self._kv.purge(line[:-1])
+            else:
+                key, _, value = line.partition("=")
+                number = b"" if value == "empty" else b"%d" % self._rng.randint(10, 99)
+                await self._kv.put(key, number)
+
+    def shuffle(self, *lines: str) -> list[str]:
+        """Return the script lines in random order."""
+        return self._rng.sample(lines, len(lines))
+
+
+class _WatchSetup(FrozenStruct):
+    cluster: BaseCluster
+    reader: Client
+    kv: KeyValue  # Uses the reader's connection.
+    write: _ScriptWriter
+
+
+async def _watch_existing_data(setup: _WatchSetup) -> Deliveries:
+    write = setup.write
+    await write(*write.shuffle("limit", "mode", "theme", "zone", "zone.eu"), "note=empty")
+    await write(*write.shuffle("theme-", "zone", "zone!"))
+    recorder = _WatchRecorder(await setup.kv.watchall())
+    await recorder.settle()
+    await write(*write.shuffle("limit", "zone.eu-", "note=empty"), "limit", "zone")
+    await recorder.settle()
+    return recorder.deliveries
+
+
+async def _watch_empty_bucket(setup: _WatchSetup) -> Deliveries:
+    recorder = _WatchRecorder(await setup.kv.watchall())
+    await recorder.settle()
+    await setup.write(*setup.write.shuffle("limit", "mode", "zone"), "zone-", "note=empty")
+    await recorder.settle()
+    return recorder.deliveries
+
+
+async def _watch_through_failures(setup: _WatchSetup) -> Deliveries:
+    """Disconnect the watcher while values are overwritten, then crash the server."""
+    cluster, write = setup.cluster, setup.write
+    await write(*write.shuffle("limit", "mode", "theme", "zone"))
+    recorder = _WatchRecorder(await setup.kv.watchall())
+    await recorder.settle()
+    await write("limit", "mode")
+    await cluster.disconnect(setup.reader)
+    await write(*write.shuffle("limit", "limit", "mode", "zone.eu", "theme-"), "limit", "zone!")
+    await asyncio.sleep(4)
+    await cluster.crash("n1")
+    await cluster.restart("n1")
+    await asyncio.sleep(6)  # Let both clients reconnect.
+    await write(*write.shuffle("limit", "mode-", "zone.eu", "note=empty"), "mode")
+    await asyncio.sleep(25)
+    return recorder.deliveries
+
+
+async def _watch_with_overlap(setup: _WatchSetup) -> Deliveries:
+    """Deliver a first watcher's delayed entries after a second watcher's initial data."""
+    write = setup.write
+    await write("limit", "mode", "theme", "note=empty", "zone.eu", "zone.eu-")
+    first = _WatchRecorder(await setup.kv.watchall())
+    first_initial = await first.settle()
+    late = write.shuffle("limit", "mode", "theme-", "zone")
+    await write(*late)
+    first_total = await first.settle()
+    await write(*write.shuffle("limit", "mode-", "theme", "zone!", "zone.eu"))
+    second = _WatchRecorder(await setup.kv.watchall())
+    second_initial = await second.settle()
+    await write("note=empty")
+    await second.settle()
+    return [
+        *first.deliveries[:first_initial],
+        *second.deliveries[:second_initial],
+        *first.deliveries[first_initial:first_total],
+        *second.deliveries[second_initial:],
+    ]
+
+
+SCENARIOS = (
+    ("a bucket with existing data", _watch_existing_data, 5),
+    ("an empty bucket", _watch_empty_bucket, 1),
+    ("history 1, a disconnect and a crash", _watch_through_failures, 1),
+    ("a second watcher, and late entries from the first", _watch_with_overlap, 64),
+)
+
+
+async def _record_case(cluster: BaseCluster, seed: int) -> CacheCase:
+    scenario, run_scenario, depth = SCENARIOS[(seed - 1) % len(SCENARIOS)]
+    js = (await cluster.connect()).jetstream()
+    kv = await js.create_key_value(bucket=BUCKET, history=depth)
+    reader = await cluster.connect()
+    reader_kv = await reader.jetstream().key_value(BUCKET)
+    deliveries = await run_scenario(
+        _WatchSetup(cluster, reader, reader_kv, _ScriptWriter(kv, Random(seed)))
+    )
+    expected: dict[str, bytes | None] = dict.fromkeys(KEYS)
+    for entry in await bucket_log(js, BUCKET):
+        if entry.state == "committed":
+            expected[entry.key] = entry.value.encode() if entry.operation == "put" else None
+    return CacheCase(scenario, tuple(deliveries), expected)
+
+
+@lru_cache(maxsize=64)
+def _load_case(seed: int) -> CacheCase:
+    return in_simulation(_record_case, seed=seed)
+
+
+@exercise(
+    "09a",
+    names=("LocalCache",),
+    seeds=8,
+    hints=(
+        "Trace the deliveries from experiment 1 through your cache. What should a put, a tombstone and None each change?",
+        "Keep the entry with the highest revision for each key, including tombstones, and ignore older entries. None marks the end of the initial data, even if there was none.",
+        "In apply, set self.ready = True for None. Otherwise store the entry if its key is new or its revision is higher than the stored one. In get, return None for a missing key or a tombstone, and the value otherwise.",
+    ),
+    wrong={
+        "ready_too_early": "The cache was ready before all the initial data had arrived. Which delivery marks the end of it?",
+        "not_ready_when_empty": "The bucket was empty, so None was the first delivery. Does your cache need an entry before it becomes ready?",
+        "ready_too_late": "None was delivered, and the cache is not ready. What does it wait for?",
+        "ready_reverts": "ready changed from True back to False. Can the initial data become incomplete again?",
+        "ignores_tombstone": "The key was deleted, but the cache still returns a value. Which attribute marks a tombstone?",
+        "applies_stale_entry": "A stale entry from the previous watcher arrived after a newer one. Which attribute tells you which is newer?",
+        "revives_deleted_key": "The key was deleted, and then an older put arrived. How can the cache know that the put is older than the delete?",
+        "treats_empty_as_deleted": "An empty value is still a value. What distinguishes an empty put from a tombstone?",
+        "ignores_initial_data": "This key was last written before the watch started. Which deliveries contained it?",
+        "drops_newest_entry": "The key's newest entry was delivered, but the cache dropped it. Does apply assume that revisions have no gaps?",
+        "mishandles_missing_key": "No entry was ever delivered for this key. What should get return?",
+        "shared_class_state": "A new cache contains another instance's data. Is your dict a class attribute, or is it created in __init__?",
+        "wrong_return_type": "ready must be a bool attribute or property. apply and get must not be async, and get must return bytes or None.",
+        "error": "Look at the line that raised the error. Which of its values could be None or not set yet?",
+    },
+    compare="One solution keeps the newest entry per key. The other keeps every entry and finds the newest on each get. Both keep tombstones, so that a stale put can't resurrect a deleted key. A single revision for the whole cache is enough if every watcher covers all keys.",
+)
+def check(local_cache: Any, seeds: Iterable[int]) -> Verdict:
+    """Feed each seed's recorded deliveries to a new cache."""
+    count = 0
+    for seed in seeds:
+        case = _load_case(seed)
+        verdict = _check_cache(local_cache, case, seed)
+        if verdict is not None:
+            return verdict
+        count += len(case.deliveries)
+    return passed(f"{count} deliveries in {len(SCENARIOS)} scenarios; the cache matches the bucket")
+
+
+def _check_cache(local_cache: Any, case: CacheCase, seed: int) -> Verdict | None:
+    cache = local_cache()
+    for position, entry in enumerate(((), *case.deliveries)):
+        return_value = cache.apply(entry) if position else None
+        if isinstance(return_value, Coroutine):
+            return_value.close()
+            return not_yet(
+                "apply returned a coroutine",
+                "a regular method, not async def",
+                seed=seed,
+                hint="wrong_return_type",
+                trace=_format_trace(case, position),
+            )
+        verdict = _check_ready(from_numpy(cache.ready), case, position, seed)
+        if verdict is not None:
+            return verdict
+    for key in KEYS:
+        result, expected = cache.get(key), case.expected[key]
+        if type(result) is not type(expected) or result != expected:
+            return not_yet(
+                f"after {len(case.deliveries)} deliveries get({key!r}) returned {short_repr(result)}",
+                f"{expected!r}, as in the bucket ({case.scenario})",
+                seed=seed,
+                hint=_diagnose(
+                    result, expected, [e for e in case.deliveries if e and e.key == key], case
+                ),
+                trace=_format_trace(case, len(case.deliveries)),
+                diagram=_defer_deliveries(case, key),
+            )
+    new_cache = local_cache()
+    leaked_keys = [key for key in KEYS if new_cache.get(key) is not None]
+    if leaked_keys or new_cache.ready:
+        description = f"holds {', '.join(leaked_keys)}" if leaked_keys else "is ready"
+        return not_yet(
+            f"a second cache {description}",
+            "a new cache is empty and not ready",
+            seed=seed,
+            hint="shared_class_state",
+        )
+    return None
+
+
+def _check_ready(ready: object, case: CacheCase, position: int, seed: int) -> Verdict | None:
+    deliveries = case.deliveries[:position]
+    expected = None in deliveries
+    is_last = 0 < position == case.deliveries.index(None)  # Only the None marker is outstanding.
+    if ready is expected or (is_last and isinstance(ready, bool)):
+        return None
+    hint = "ready_too_early"
+    if not isinstance(ready, bool):
+        hint = "wrong_return_type"
+    elif expected:
+        hint = (
+            "ready_too_late"
+            if any(deliveries[: deliveries.index(None)])
+            else "not_ready_when_empty"
+        )
+        hint = hint if deliveries[-1] is None and deliveries.count(None) == 1 else "ready_reverts"
+    return not_yet(
+        f"after {position} deliveries ready is {short_repr(ready)}",
+        f"{expected}: None has {'' if expected else 'not '}been delivered ({case.scenario})",
+        seed=seed,
+        hint=hint,
+        trace=_format_trace(case, position),
+    )
+
+
+def _diagnose(
+    result: object, expected: bytes | None, deliveries: list[KeyValue.Entry], case: CacheCase
+) -> str:
+    """Return the hint key that explains a wrong cached value."""
+    if not isinstance(result, bytes | None):
+        return "wrong_return_type"
+    if not deliveries:
+        return "mishandles_missing_key"
+    newest = max(entry.revision or 0 for entry in deliveries)
+    is_late = deliveries[-1].revision != newest
+    if expected is None:
+        return (
+            "revives_deleted_key"
+            if is_late and not deliveries[-1].operation and result
+            else "ignores_tombstone"
+        )
+    if result is None and expected == b"":
+        return "treats_empty_as_deleted"
+    if is_late:
+        return "applies_stale_entry"
+    was_initial = newest in [
+        e.revision for e in case.deliveries[: case.deliveries.index(None)] if e
+    ]
+    return "ignores_initial_data" if was_initial else "drops_newest_entry"
+
+
+def _format_trace(case: CacheCase, position: int) -> list[str]:
+    """Format the deliveries up to `position` and the final bucket contents."""
+    lines = [f"{case.scenario}; deliveries:"]
+    for entry in case.deliveries[:position]:
+        if entry is None:
+            lines.append("  None")
+        else:
+            description = {"DEL": "deleted", "PURGE": "purged"}.get(
+                entry.operation or "", f"= {entry.value!r}"
+            )
+            lines.append(f"  #{entry.revision:<3} {entry.key} {description}")
+    contents = ", ".join(
+        f"{key}={value!r}" for key, value in case.expected.items() if value is not None
+    )
+    return [*lines, f"final bucket contents: {contents}"]
+
+
+def _defer_deliveries(case: CacheCase, key: str) -> DeferredDiagram:
+    entries = {
+        entry.revision: build_strip_entry(entry.revision, key, entry.value, entry.operation)
+        for entry in case.deliveries
+        if entry and entry.key == key
+    }
+    return defer_strip(entries.values(), f"The deliveries for {key!r}, sorted by revision")
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+class LocalCacheNewestPerKey:
+    """A cache that keeps the newest entry per key, including tombstones."""
+
+    def __init__(self):
+        self.ready = False
+        self.newest = {}
+
+    def apply(self, entry):
+        if entry is None:
+            self.ready = True
+            return
+        cached = self.newest.get(entry.key)
+        if cached is None or cached.revision < entry.revision:
+            self.newest[entry.key] = entry
+
+    def get(self, key):
+        entry = self.newest.get(key)
+        return entry.value if entry and not entry.operation else None
+
+
+@solution
+class LocalCacheResolveOnRead:
+    """A cache that keeps every delivery and finds the newest entry on each get."""
+
+    def __init__(self):
+        self.entries = []
+
+    @property
+    def ready(self):
+        return None in self.entries
+
+    def apply(self, entry):
+        self.entries.append(entry)
+
+    def get(self, key):
+        value = (0, None)
+        for entry in filter(None, self.entries):
+            if entry.key == key and entry.revision > value[0]:
+                value = (entry.revision, None if entry.operation else entry.value)
+        return value[1]
+
+
+# Wrong answers, which test the check.
+
+
+class _OverridableCache(LocalCacheNewestPerKey):
+    """The first solution, split into methods that a wrong answer can override."""
+
+    def apply(self, entry):
+        if entry is None:
+            self.ready = True
+        elif self.accepts(entry):
+            self.newest[entry.key] = entry
+
+    def accepts(self, entry):
+        cached = self.newest.get(entry.key)
+        return cached is None or entry.revision > cached.revision
+
+    def get(self, key):
+        entry = self.newest.get(key)
+        return self.value(entry) if entry else None
+
+    def value(self, entry):
+        return None if entry.operation else entry.value
+
+
+@wrong_answer(hint="ready_too_early")
+class LocalCacheReadyImmediately(_OverridableCache):
+    def __init__(self):
+        super().__init__()
+        self.ready = True
+
+
+@wrong_answer(hint="ready_too_early")
+class LocalCacheReadyWithTheFirstEntry(_OverridableCache):
+    def apply(self, entry):
+        super().apply(entry)
+        self.ready = True
+
+
+@wrong_answer(hint="not_ready_when_empty")
+class LocalCacheReadyAtZeroPending(_OverridableCache):
+    def apply(self, entry):
+        if entry is not None:
+            super().apply(entry)
+            self.pending = entry.delta
+
+    pending = 1
+
+    @property
+    def ready(self):
+        return self.pending == 0
+
+    @ready.setter
+    def ready(self, value):
+        pass
+
+
+@wrong_answer(hint="not_ready_when_empty")
+class LocalCacheReadyOnlyIfNonEmpty(_OverridableCache):
+    def apply(self, entry):
+        if entry is not None or self.newest:
+            super().apply(entry)
+
+
+@wrong_answer(hint="ready_too_late")
+class LocalCacheReadyWithTheNextUpdate(_OverridableCache):
+    complete = False
+
+    def apply(self, entry):
+        if entry is not None:
+            super().apply(entry)
+            self.ready = self.complete
+        self.complete = self.complete or entry is None
+
+
+@wrong_answer(hint="ready_too_late")
+class LocalCacheNeverReady(_OverridableCache):
+    def apply(self, entry):
+        if entry is not None:
+            super().apply(entry)
+
+
+@wrong_answer(hint="ready_reverts")
+class LocalCacheReadyReverts(_OverridableCache):
+    def apply(self, entry):
+        super().apply(entry)
+        self.ready = entry is None
+
+
+@wrong_answer(hint="wrong_return_type")
+class LocalCacheReadyIsAMethod(_OverridableCache):
+    complete = False
+
+    def __init__(self):
+        self.newest = {}
+
+    def apply(self, entry):
+        if entry is None:
+            self.complete = True
+        else:
+            super().apply(entry)
+
+    def ready(self):
+        return self.complete
+
+
+@wrong_answer(hint="wrong_return_type")
+class LocalCacheAsyncApply(_OverridableCache):
+    async def apply(self, entry):
+        super().apply(entry)
+
+
+@wrong_answer(hint="ignores_tombstone")
+class LocalCacheNoTombstones(_OverridableCache):
+    def value(self, entry):
+        return entry.value
+
+
+@wrong_answer(hint="ignores_tombstone")
+class LocalCacheIgnoresPurges(_OverridableCache):
+    def value(self, entry):
+        return None if entry.operation == "DEL" else entry.value
+
+
+@wrong_answer(hint="applies_stale_entry")
+class LocalCacheLastDeliveryWins(_OverridableCache):
+    def accepts(self, entry):
+        return True
+
+
+@wrong_answer(hint="applies_stale_entry")
+class LocalCacheWithoutRevisions:
+    def __init__(self):
+        self.values = {}
+        self.ready = False
+
+    def apply(self, entry):
+        if entry is None:
+            self.ready = True
+        elif entry.operation:
+            self.values.pop(entry.key, None)
+        else:
+            self.values[entry.key] = entry.value
+
+    def get(self, key):
+        return self.values.get(key)
+
+
+@wrong_answer(hint="revives_deleted_key")
+class LocalCacheDropsTombstones(_OverridableCache):
+    def apply(self, entry):
+        super().apply(entry)
+        if entry is not None and entry.operation and self.newest[entry.key] is entry:
+            del self.newest[entry.key]
+
+
+@wrong_answer(hint="treats_empty_as_deleted")
+class LocalCacheEmptyIsDeleted(_OverridableCache):
+    def value(self, entry):
+        return entry.value or None
+
+
+@wrong_answer(hint="ignores_initial_data")
+class LocalCacheSkipsInitialData(_OverridableCache):
+    def apply(self, entry):
+        if entry is None or self.ready:
+            super().apply(entry)
+
+
+@wrong_answer(hint="drops_newest_entry")
+class LocalCacheRequiresConsecutiveRevisions(_OverridableCache):
+    last = 0
+
+    def accepts(self, entry):
+        if self.ready and entry.revision != self.last + 1:
+            return False
+        self.last = entry.revision
+        return super().accepts(entry)
+
+
+@wrong_answer(hint="wrong_return_type")
+class LocalCacheReturnsEntry(_OverridableCache):
+    def value(self, entry):
+        return None if entry.operation else entry
+
+
+@wrong_answer(hint="mishandles_missing_key")
+class LocalCacheMissingIsEmpty(_OverridableCache):
+    def get(self, key):
+        return super().get(key) if key in self.newest else b""
+
+
+@wrong_answer(hint="error")
+class LocalCacheTreatsEndMarkerAsEntry(_OverridableCache):
+    def apply(self, entry):
+        self.newest[entry.key] = entry
+
+
+@wrong_answer(hint="error")
+class LocalCacheReadyUninitialized(_OverridableCache):
+    def __init__(self):
+        self.newest = {}
+
+
+@wrong_answer(hint="shared_class_state")
+class LocalCacheSharedDict(_OverridableCache):
+    entries = {}  # noqa: RUF012 - this is the mistake
+
+    def __init__(self):
+        super().__init__()
+        self.newest = self.entries
+
+
+@wrong_answer(hint="applies_stale_entry")
+class LocalCacheForgetsInitialRevisions(_OverridableCache):
+    def accepts(self, entry):
+        return not self.ready or super().accepts(entry)
+
+    def apply(self, entry):
+        super().apply(entry)
+        if entry is None:
+            self.newest = {key: replace(cached, revision=0) for key, cached in self.newest.items()}

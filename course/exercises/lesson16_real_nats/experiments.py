@@ -1,0 +1,29 @@
+"""Expected prediction outcomes for lesson 16."""
+
+from typing import Any
+
+from kvcore.lab.predictions import ExpectedOutcome
+
+
+def _describe_config(config: dict[str, Any]) -> str:
+    """Format a stream's replica count and discard policy."""
+    replicas = config["num_replicas"]
+    policy = config["discard"]
+    return f"{replicas} {'replica' if replicas == 1 else 'replicas'}, discard {policy}"
+
+
+def _describe_losses(acked: list[str], lost: list[str]) -> str:
+    """Describe which acked puts were lost."""
+    if not lost:
+        return "none"
+    return "all" if len(lost) == len(acked) else "those since the last sync"
+
+
+OUTCOMES = {
+    "16.defaults": ExpectedOutcome("1 replica, discard new", _describe_config),
+    "16.failover": ExpectedOutcome(
+        "several seconds",
+        lambda seconds: "under a second" if seconds < 1 else "several seconds",
+    ),
+    "16.killed": ExpectedOutcome("none", _describe_losses),
+}
