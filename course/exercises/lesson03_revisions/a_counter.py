@@ -14,7 +14,6 @@ from typing import Any
 
 from nats.js.errors import KeyWrongLastSequenceError
 
-from course.exercises.lesson03_revisions.b_lock import MAX_INTERLEAVINGS
 from course.exercises.lesson03_revisions.interleavings import (
     CounterHarness,
     CounterRun,
@@ -37,6 +36,7 @@ from kvcore.sim.request_gate import get_transport
 
 CONTENDING_CLIENTS = "ABCDEF"
 MIN_ATTEMPTS, MAX_ATTEMPTS = 20, 50
+MAX_INTERLEAVINGS = 200
 MAX_REQUESTS = 400
 ACK_DELAY_SECONDS = 6.0  # Longer than nats-py's 5 s timeout.
 SLEEP_SECONDS = 0.05  # How long the scheduler waits for a client that is backing off.

@@ -1,4 +1,4 @@
-"""Exercise 03b: a lock on one key, with a ten-second lease.
+"""Exercise 13a: a lock on one key, with a ten-second lease.
 
 Each scenario acquires and releases a fresh lock in virtual time. Three races are too rare to hit at
 random, so request gates force them: concurrent acquires (in every interleaving), a lock that expires
@@ -35,7 +35,7 @@ WRONG_LAST_SEQUENCE = 10071
 
 
 @exercise(
-    "03b",
+    "13a",
     names=("acquire", "release"),
     seeds=3,
     hints=(
