@@ -153,7 +153,8 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     page.locator(".kv-progress").wait_for(state="detached")
 
     lab.js("await app.commands.execute('docmanager:save');")
-    assert "21 notebooks" in lab.run("from kvcore.lab import pack_work\npack_work()")
+    count = len(notebooks()) + 1  # and the start page
+    assert f"{count} notebooks" in lab.run("from kvcore.lab import pack_work\npack_work()")
     packed = lab.js("return (await app.serviceManager.contents.get('work/work.zip')).size;")
     assert packed > 100_000
 

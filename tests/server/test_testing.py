@@ -312,7 +312,8 @@ def test_plugin_imports_server_lazily(tmp_path):
     (tmp_path / "test_it.py").write_text(
         "import sys\ndef test_it():\n"
         "    found = sorted(m for m in sys.modules if m.startswith('kvcore.'))\n"
-        "    assert found == ['kvcore.pytest_plugin']\n"
+        "    assert found == ['kvcore.pytest_plugin', 'kvcore.testing',\n"
+        "                     'kvcore.testing.invocation']\n"
     )
     code, output = run_pytest(tmp_path)
     assert code == 0, output
