@@ -3,7 +3,7 @@
 
 - claim: The key-value store can serve as a distributed, strongly consistent, replicated database.
   outcome: True for writes, which all replicas apply in one order; reads can be stale.
-  cells: [07 after, 12 judge]
+  cells: [07 after, 12 judge, 13 late, 13 pause]
 
 - claim: Everything needs a NATS server with JetStream enabled.
   outcome: True for buckets; messaging works without it.

@@ -152,7 +152,8 @@ LESSONS = {
         (
             *_predictions("06", "cut", "heal", "read", "late"),
             _STEPS,
-            Controls(  # the partition of experiment 5: no put succeeds until it heals
+            *_predictions("06", "retry"),
+            Controls(  # the partition of experiment 6: no put succeeds until it heals
                 Click(
                     ("server n1", "+server n3", "partition n1 n3 from the others"),
                     "‖",
@@ -186,8 +187,9 @@ LESSONS = {
     ),
     "11": Lesson(_predictions("11", "full", "old", "stale", "net", "interest", "lower")),
     "12": Lesson((*_predictions("12", "unknown", "quiet", "shrink"), _STEPS)),
+    "13": Lesson(_predictions("13", "expiry", "late", "pause", "fence")),
     "15": Lesson(_predictions("15", "all", "half", "alone", "purge")),
-    "16": Lesson(_predictions("16", "defaults", "failover", "killed")),
+    "16": Lesson(_predictions("16", "defaults", "failover", "batch")),
     "playground": Lesson(
         (
             Rerun("Run Interact"),

@@ -17,7 +17,7 @@ from tests.support.require import require
 from tests.support.servers import running
 
 ROOT = Path(__file__).resolve().parents[2]
-WHOLE = ("01", "02", "03", "08", "09", "11")
+WHOLE = ("01", "02", "03", "08", "09", "11", "13")
 # Lesson 04 expects an ack within 0.4 s.
 CLIENT_CELLS = (pytest.param("04", marks=pytest.mark.serial), "06", "07", "12")
 NATS = "nats-processes"

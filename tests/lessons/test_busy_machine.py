@@ -11,7 +11,9 @@ from kvcore.lessons import COURSE
 from tests.support import grading, notebook
 
 LESSONS = [
-    path for number in ("04", "05", "06", "07", "12") for path in COURSE.glob(f"{number}_*.ipynb")
+    path
+    for number in ("04", "05", "06", "07", "12", "13")
+    for path in COURSE.glob(f"{number}_*.ipynb")
 ]
 BUSY = "import os; parent = os.getppid()\nwhile os.getppid() == parent: pass"
 

@@ -34,6 +34,7 @@ def test_each_lesson_runs_to_its_end(lesson, record_property):
         "09 or 04 or 05",
         "06 or 07 or 10",
         "11 or 12 or 16 or build",
+        "13",
         pytest.param("15", marks=pytest.mark.soak),  # two minutes
     ],
 )

@@ -1,0 +1,28 @@
+"""Expected outcomes of the predictions in lesson 13."""
+
+from collections.abc import Sequence
+
+from course.exercises.lesson13_leases.leadership_diagram import find_overlaps
+from kvcore.lab.predictions import ExpectedOutcome
+from kvcore.testing import ScenarioResult
+
+
+def _describe_renewal(revision_or_error: object) -> str:
+    return "stored: the key is free" if isinstance(revision_or_error, int) else "rejected"
+
+
+def _describe_late_write(tokens: Sequence[int]) -> str:
+    return "no: it renews first" if list(tokens) == sorted(tokens) else "yes"
+
+
+def _describe_overlap(run: ScenarioResult) -> str:
+    seconds = sum(span.end - span.start for span in find_overlaps(run))
+    return "several seconds" if seconds > 1 else "a few milliseconds" if seconds else "never"
+
+
+OUTCOMES = {
+    "13.expiry": ExpectedOutcome("nothing", lambda got: "a delete marker" if got else "nothing"),
+    "13.late": ExpectedOutcome("rejected", _describe_renewal),
+    "13.pause": ExpectedOutcome("yes", _describe_late_write),
+    "13.fence": ExpectedOutcome("several seconds", _describe_overlap),
+}

@@ -1,0 +1,91 @@
+"""The check of exercise 13b accepts other designs, shrinks random faults and stops broken code."""
+
+import asyncio
+from contextlib import suppress
+
+import nats.errors
+import pytest
+
+from course.exercises.lesson13_leases import b_elector, election_tests
+from kvcore.lab import sandbox
+from kvcore.lab.exercise import grade
+from tests.support.grading import TIMEOUT_FACTOR
+from tests.support.wait import HANG_S
+
+OPTIONS = {"storage": "file", "replicas": 3}
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def ignore_machine_load(monkeypatch):
+    monkeypatch.setattr(sandbox, "WALL_SECONDS", HANG_S)
+
+
+async def elect_with_task_and_release(kv, name, job):
+    async def renew():
+        nonlocal revision
+        while True:
+            await asyncio.sleep(1)
+            revision = await kv.update("leader", name.encode(), last=revision)
+
+    while True:
+        with suppress(nats.errors.Error):
+            revision = await kv.create("leader", name.encode())
+            job.start(revision)
+            await asyncio.gather(asyncio.create_task(renew()), return_exceptions=True)
+            job.stop()
+            await kv.delete("leader", last=revision)
+        await asyncio.sleep(0.5)
+
+
+def test_accepts_background_renewal_and_conditional_release():
+    result = grade("13b", (OPTIONS, elect_with_task_and_release), timeout_factor=TIMEOUT_FACTOR)
+    assert result, result.text
+
+
+def test_random_faults_are_shrunk_and_drawn(monkeypatch):
+    monkeypatch.setattr(election_tests, "TARGETED_TESTS", ())
+    answers = (OPTIONS, b_elector.elect_ignores_timeout)
+    verdict = grade("13b", answers, range(1, 21), timeout_factor=TIMEOUT_FACTOR).verdict
+    assert verdict.hint == "ignores_timeout"
+    assert "(faults: " in verdict.observed
+    assert "fails with 1 fault (shrunk from 4)" in verdict.trace[0]
+    assert "two leaders" in verdict.diagram().alt
+
+
+async def spin(_kv, _name, _job):
+    while True:
+        pass
+
+
+async def yield_forever(_kv, _name, _job):
+    while True:  # noqa: ASYNC110 - the mistake under test
+        await asyncio.sleep(0)
+
+
+async def omit_job(_kv, _name):
+    await asyncio.sleep(1)
+
+
+async def raise_value_error(_kv, name, _job):
+    int(name)
+
+
+def omit_async(_kv, _name, job):
+    job.stop()
+
+
+@pytest.mark.parametrize(
+    ("elector", "hints"),
+    [
+        (spin, {"loop"}),
+        (yield_forever, {"loop", "wait"}),
+        (omit_job, {"error"}),
+        (raise_value_error, {"error"}),
+        (omit_async, {"gives_up"}),
+    ],
+)
+def test_broken_code_gets_a_verdict(elector, hints):
+    result = grade("13b", (OPTIONS, elector))
+    assert result.status == "NOT YET", result.text
+    assert result.verdict.hint in hints
