@@ -11,6 +11,7 @@ from msgspec.structs import astuple, replace
 
 from kvcore.frames import decode_text
 from kvcore.lab.client_calls import place_call
+from kvcore.lab.feedback import clip
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.state import Role, State
 from kvcore.sim.exchange_recorder import Exchange
@@ -20,24 +21,40 @@ from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, StripOperation, log_strip
 from kvcore.viz.serverlogs import LogEntry, ServerLog, server_logs
-from kvcore.viz.spacetime import call_diagram
+from kvcore.viz.spacetime import TimelineCall, call_diagram
 
 DeferredDiagram: TypeAlias = Callable[[], Picture]
 
 _REQUESTS_COUNT = 8  # more labels would overlap
 _ENTRIES_COUNT = 42
+_KEY_CHARACTERS = 10
 
 
-def defer_interleaving(exchanges: Sequence[Exchange]) -> DeferredDiagram | None:
-    """Return a space-time diagram of the first requests, or None if there are none."""
+def defer_interleaving(
+    exchanges: Sequence[Exchange], *, label_keys: bool = False
+) -> DeferredDiagram | None:
+    """Return a space-time diagram of the first requests, or None if there are none.
+
+    With `label_keys`, each request is labeled with its key instead of its value.
+    """
     if not exchanges:
         return None
     shown = exchanges[:_REQUESTS_COUNT]
     start = min(exchange.sent for exchange in shown)
     calls = [place_call(exchange, start) for exchange in shown]
+    if label_keys:
+        calls = list(map(_label_with_key, calls, shown))
     lanes = sorted({call.client for call in calls}) + sorted({call.server for call in calls})
     part = f": the first {len(shown)} requests" if len(shown) < len(exchanges) else ""
     return partial(call_diagram, lanes, calls, title=f"The failing interleaving{part}")
+
+
+def _label_with_key(call: TimelineCall, exchange: Exchange) -> TimelineCall:
+    request = parse_request(exchange.subject, exchange.headers, exchange.payload)
+    if request is None:
+        return call
+    mark = " ✗" if call.outcome == "failed" else ""
+    return replace(call, label=f"{request.op} {clip(request.key, _KEY_CHARACTERS)}{mark}")
 
 
 def defer_writes(exchanges: Iterable[Exchange]) -> DeferredDiagram | None:
