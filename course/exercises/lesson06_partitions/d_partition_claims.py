@@ -33,7 +33,7 @@ check = questionnaire(
         "expects_two_majorities": "Three of five on one side leave two on the other. Can two majorities have no server in common?",
         "expects_conflict_resolution": "That would require two conflicting acked values. Which rule prevents them?",
         "treats_timeout_as_failure": "In Experiment 3, Ann's put timed out and Bo later read her value. Where was it in the meantime?",
-        "trusts_unconditional_put": "In Experiment 4, both puts were acked. Had Ann seen Bo's value when she sent hers?",
+        "trusts_unconditional_put": "In Experiment 5, both puts were acked. Had Ann seen Bo's value when she sent hers?",
         "assumes_fixed_outcome": "The puts in Experiment 3 were the same in every run. What decided the final value?",
     },
     takeaway="Together, your answers correct the article's two claims.",

@@ -2,6 +2,8 @@
 
 from typing import cast
 
+from nats.js.api import PubAck
+
 from course.exercises.lesson06_partitions.scenarios import Rule, try_rule
 from kvcore.lab.answers import right_answers
 from kvcore.lab.feedback import print_message
@@ -24,11 +26,19 @@ def _strip_error_name(reply: str) -> str:
     return reply.partition(" (")[0]
 
 
+def _describe_retry(ack: PubAck, values: list[str]) -> str:
+    """Return the option for the ack of a retried put, given the key's history."""
+    if ack.seq == values.index("green") + 1 < len(values):
+        return "an ack with her first put's revision"
+    return "an ack with a new revision"
+
+
 OUTCOMES = {
     "06.cut": ExpectedOutcome("neither", _classify_acks),
     "06.heal": ExpectedOutcome("navy"),
     "06.read": ExpectedOutcome("no value", _strip_error_name),
     "06.late": ExpectedOutcome("green"),
+    "06.retry": ExpectedOutcome("an ack with her first put's revision", _describe_retry),
 }
 
 
