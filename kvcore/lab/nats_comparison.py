@@ -111,6 +111,15 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         _LIVE,
     ),
     Expectation(
+        "batch",
+        "enabling atomic batches (allow_atomic) on a bucket",
+        "rejected: 10052",
+        "accepted",
+        "kvcore does not implement atomic batches; write the parts, then switch a pointer",
+        ("16 batch", "16 batch-rejected"),
+        _LIVE,
+    ),
+    Expectation(
         "election",
         "election timeout",
         "0.3 to 0.6 s",

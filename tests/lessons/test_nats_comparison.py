@@ -126,6 +126,21 @@ def test_table_filters_and_columns():
 
 @pytest.mark.nats
 @pytest.mark.parametrize("kind", KINDS)
+def test_only_nats_server_allows_atomic_batches(kind):
+    async def scenario(cluster):
+        js = (await cluster.connect()).jetstream(timeout=HANG_S)
+        await js.create_key_value(bucket="b")
+        try:
+            info = await js.update_stream((await js.stream_info("KV_b")).config, allow_atomic=True)
+        except APIError as error:
+            return f"rejected: {error.err_code}"
+        return "accepted" if info.config.allow_atomic else "ignored"
+
+    assert run_scenario(kind, 1, scenario) == get_expected("batch", kind)
+
+
+@pytest.mark.nats
+@pytest.mark.parametrize("kind", KINDS)
 def test_bucket_defaults(kind):
     async def scenario(cluster):
         js = (await cluster.connect()).jetstream()
