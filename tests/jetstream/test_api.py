@@ -317,6 +317,13 @@ def test_rejects_invalid_consumer_config_with_error_code(api, config, tail, expe
     [
         ({**PUSH, "replay_policy": "original"}, "original speed consumers"),
         ({**PUSH, "rate_limit_bps": 9}, "rate limited consumers"),
+        *(
+            (
+                {"ack_policy": "explicit", "priority_groups": ["x"], "priority_policy": policy},
+                "priority groups",
+            )
+            for policy in ("overflow", "pinned_client", "prioritized")
+        ),
     ],
 )
 def test_rejects_unsupported_consumer_features(api, config, what):
