@@ -59,7 +59,7 @@ async def spin(_kv, _name, _job):
 
 
 async def yield_forever(_kv, _name, _job):
-    while True:  # noqa: ASYNC110 - the mistake under test
+    while True:
         await asyncio.sleep(0)
 
 

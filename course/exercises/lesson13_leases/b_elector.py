@@ -55,7 +55,7 @@ REQUIREMENTS = {
         "unconditional_renewal": "A former leader's renewal overwrote its successor's lease. Which revision must still be the latest when you renew?",
         "unconditional_release": "A former leader deleted its successor's lease. After a failed renewal, whose key is it, and do you need to delete it at all?",
         "lease_lapses": "The lease ran out although nothing failed. How often do you renew it, compared with the TTL?",
-        "renews_with_old_revision": "The leader's own renewal was rejected. Each renewal creates a new revision. Which one does your next renewal expect?",
+        "renews_with_old_revision": "The leader's own write was rejected. A renewal is an update that expects the latest revision, and each one creates a new revision. Which revision does yours expect?",
         "ignores_rejection": "A renewal was rejected, so the lease is gone, but the job kept running. Where do you call job.stop()?",
         "ignores_timeout": "No renewal was acknowledged, and the job outlived the lease. A timeout doesn't extend a lease. By when must you stop, and can your sleep and a timeout together take longer?",
         "waits_for_delete_marker": "Your standby waits for a watcher to report the key's removal. What did the watcher in experiment 1 receive when the lease expired?",
@@ -122,8 +122,11 @@ def _report_failure(failure: ScenarioFailure, learner: Any) -> Verdict:
             raise cause
         line = format_error_line(cause, find_source_files(learner))
         observed += f" at {line}" * bool(line)
-    if failure.faults:
-        observed += f" (faults: {failure.schedule})"
+    injected = (
+        f"{entry.source} {entry.text}" for entry in failure.timeline if entry.kind == "fault"
+    )
+    if faults := failure.schedule or ", ".join(injected):
+        observed += f" (faults: {faults})"
     return not_yet(
         observed,
         REQUIREMENTS[type(error)],

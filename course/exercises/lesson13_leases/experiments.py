@@ -1,10 +1,21 @@
-"""Expected outcomes of the predictions in lesson 13."""
+"""Helpers and expected prediction outcomes for lesson 13."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from course.exercises.lesson13_leases.leadership_diagram import find_overlaps
 from kvcore.lab.predictions import ExpectedOutcome
-from kvcore.testing import ScenarioResult
+from kvcore.testing import ScenarioOptions, ScenarioResult
+from kvcore.testing.run import run_scenario
+
+
+def simulate_once(
+    scenario: Callable[..., Awaitable[object]], *args: object, seed: int = 1, servers: int = 3
+) -> ScenarioResult:
+    """Run `scenario(sim, *args)` on a new simulated cluster, and raise its error if it fails."""
+    run = run_scenario(lambda sim: scenario(sim, *args), seed, ScenarioOptions(servers=servers))
+    if run.error:
+        raise run.error
+    return run
 
 
 def _describe_renewal(revision_or_error: object) -> str:

@@ -9,13 +9,15 @@ from kvcore.structs import FrozenStruct
 from kvcore.testing import ScenarioResult
 from kvcore.testing.timeline import TimelineEntry
 from kvcore.viz.figure import Picture, Table
-from kvcore.viz.svg import WIDTH, Canvas, Labels, fit
+from kvcore.viz.svg import WIDTH, Canvas, Labels
+from kvcore.viz.text_width import width as text_width
 
 _ENDS_JOB = (STOPPED, "killed", "crashed", "exited", "received SIGTERM")
 _FAULT_ENDS = {
     "paused": ("resumed", "killed"),
     "partitioned": ("partition healed",),
     "killed": ("restarted",),
+    "crashed": ("restarted",),
     "received SIGTERM": ("restarted",),
 }
 _WRITE_MARKS = {"write accepted": ("●", "client"), "write rejected": ("✗", "lost")}
@@ -49,9 +51,9 @@ def find_overlaps(run: ScenarioResult) -> list[Span]:
     ]
 
 
-def _find_faults(run: ScenarioResult, processes: Sequence[str]) -> Iterator[Span]:
+def _find_faults(run: ScenarioResult) -> Iterator[Span]:
     for index, entry in enumerate(run.timeline):
-        if entry.kind == "fault" and entry.source in processes and entry.text in _FAULT_ENDS:
+        if entry.kind == "fault" and entry.text in _FAULT_ENDS:
             yield _close_span(run, index, _FAULT_ENDS[entry.text], entry.text)
 
 
@@ -63,11 +65,11 @@ def _close_span(run: ScenarioResult, index: int, endings: Sequence[str], label: 
 
 
 def draw_leadership(run: ScenarioResult) -> Picture:
-    """Draw one lane per process, with its tenures as leader, its faults and its writes."""
+    """Draw each process's tenures as leader, faults and writes, and any faulty servers."""
     starts = [entry for entry in run.timeline if entry.kind == "process"]
-    processes = sorted({entry.source for entry in starts})
     tenures, overlaps = find_tenures(run), find_overlaps(run)
-    faults = list(_find_faults(run, processes))
+    faults = list(_find_faults(run))
+    processes = sorted({entry.source for entry in starts} | {fault.process for fault in faults})
     writes = [entry for entry in run.timeline if entry.text in _WRITE_MARKS]
     chart = _LaneChart(processes, starts[0].time, run.seconds + 0.1)
     for overlap in overlaps:
@@ -120,12 +122,16 @@ class _LaneChart:
         (left, width), top = self._measure(span), self._lanes[span.process] + 18
         self._canvas.rect(left, top, width, 22, "term2")
         self._canvas.rect(left, top, width, 22, "leader-edge")
-        if width > 40:
-            self._canvas.text(left + 5, top + 15, fit(f"▲ {span.label}", width - 6), "small")
+        label = f"▲ {span.label}"
+        is_inside = text_width(label, "small") < width - 8
+        x, y = (left + 5, top + 15) if is_inside else (left, top - 4)
+        self._labels.place(x, [y], label, required=False)
 
     def draw_fault(self, span: Span) -> None:
         (left, width), y = self._measure(span), self._lanes[span.process] + 45
-        self._canvas.line(left, y, left + width, y, "unknown-edge dashed", stroke_width="2.5")
+        self._canvas.line(
+            left, y, left + max(5, width), y, "unknown-edge dashed", stroke_width="2.5"
+        )
         self._labels.place(left, [y + 14], span.label, "small unknown", required=False)
 
     def draw_write(self, write: TimelineEntry) -> None:
