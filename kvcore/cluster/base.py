@@ -37,6 +37,7 @@ _POLL_SECONDS = 0.1
 _CONTROL_METHODS = (
     *("crash", "restart", "pause", "resume", "power_cut", "partition", "cut", "heal"),
     *("step_down", "swap", "rewind", "disconnect", "shell", "slow_links", "slow_disk"),
+    *("replace_disk", "add_server", "remove_server", "recover"),
 )
 _DISABLED_ON_CLOSE = (*_CONTROL_METHODS, "connect", "leader", "replicas", "shell_output", "output")
 _PROCESS_BACKENDS = "Cluster.processes(3), Cluster.nats_processes(3)"
@@ -53,6 +54,10 @@ _SUPPORTED_BY = {
     "heal": "Cluster.sim(), Cluster.processes(3) or Cluster.docker(3)",
     "slow_links": "Cluster.sim()",
     "slow_disk": "Cluster.sim()",
+    "replace_disk": "Cluster.sim() or Cluster.docker(3)",
+    "add_server": "Cluster.sim() or Cluster.docker(3)",
+    "remove_server": "Cluster.sim() or Cluster.docker(3)",
+    "recover": "Cluster.sim(), or the command `kvcore recover` on a server's store",
     "swap": "Cluster.sim()",
     "rewind": "Cluster.sim()",
     "shell": _REAL_BACKENDS,
@@ -489,6 +494,64 @@ class BaseCluster(ABC):
             >>> cluster = await cluster.rewind(before_crash)
         """
         self._raise_unsupported("rewind", moment)
+
+    # Membership.
+
+    async def replace_disk(self, name: str | None = None) -> None:
+        """Kill a server if it is running, and replace its disk with an empty one.
+
+        The server stays down until `restart`, and remains a member of the cluster.
+
+        Example:
+            >>> await cluster.replace_disk("n3")
+            >>> await cluster.restart("n3")
+        """
+        self._raise_unsupported("replace_disk", name)
+
+    async def add_server(self) -> str:
+        """Start a new server with an empty disk, and return its name, such as "n4".
+
+        This returns once the server has joined. It receives only the replicas that buckets are
+        missing, for example after `remove_server`.
+
+        Raises:
+            TimeoutError: It has not joined, which takes a quorum. It keeps trying.
+            ValueError: The cluster was started as a standalone server.
+
+        Example:
+            >>> new = await cluster.add_server()
+        """
+        self._raise_unsupported("add_server")
+
+    async def remove_server(self, name: str) -> None:
+        """Remove a server from the membership, as `nats server cluster peer-remove` does.
+
+        This neither stops the server nor waits for its replicas to move; poll `replicas` for that.
+        Removing a server that is no longer a member does nothing.
+
+        Raises:
+            TimeoutError: The removal was not confirmed within 30 seconds. It may still take effect.
+            ValueError: The name is unknown, or the server is standalone.
+            RuntimeError: The cluster rejected the request.
+
+        Example:
+            >>> await cluster.remove_server("n3")
+        """
+        self._raise_unsupported("remove_server", name)
+
+    async def recover(self, name: str) -> None:
+        """Restart a server as the only member of a new cluster, as `kvcore recover` does.
+
+        Acknowledged writes that never reached this server are lost. Servers with empty disks join
+        the new cluster, and servers with their old disks are rejected.
+
+        Raises:
+            StorageError: The server's disk holds no cluster to recover. The server stays down.
+
+        Example:
+            >>> await cluster.recover("n1")
+        """
+        self._raise_unsupported("recover", name)
 
     # A bucket's replicas.
 

@@ -24,7 +24,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from kvcore.cluster import docker_engine, images
+from kvcore.cluster import docker_engine, images, replicas
 from kvcore.cluster.base import ServerCard, complete_partition
 from kvcore.cluster.process_group import START_SECONDS
 from kvcore.cluster.programs import free_ports, request
@@ -52,6 +52,9 @@ class DockerCluster(RealCluster):
         self._image = images.ensure_image(self._engine, image)
         self._kind = "nats" if image == "nats" else "kvcore"
         self.name = f"kvcore-{secrets.token_hex(4)}"
+        self._flags = flags
+        self._size = servers  # at bootstrap
+        self._secret = secrets.token_hex(32).encode()
         self._closed = False
         self._reaper = docker_engine.Reaper(self.name)
         super().__init__(**options)
@@ -59,7 +62,7 @@ class DockerCluster(RealCluster):
         try:
             self._networks = {"peers": self._create_network("peers", internal=True)}
             self._networks["clients"] = self._create_network("clients", internal=False)
-            self._start(servers, flags)
+            self._start(servers)
         except BaseException:
             self.close()
             raise
@@ -98,18 +101,17 @@ class DockerCluster(RealCluster):
             labels=docker_engine.build_labels(self.name),
         )
 
-    def _start(self, servers: int, flags: Sequence[str]) -> None:
+    def _start(self, servers: int) -> None:
         from docker.errors import APIError
 
         names = [f"n{index + 1}" for index in range(servers)]
-        secret = secrets.token_hex(32).encode()
         for attempt in range(_ATTEMPTS):
             self._containers: dict[str, Any] = {}
             self._ports = dict(zip(names, free_ports(servers), strict=True))
             self._peer_network = dict.fromkeys(names, "peers")
             try:
                 for name in names:
-                    self._containers[name] = self._create_container(name, names, flags, secret)
+                    self._containers[name] = self._create_container(name)
                 for container in self._containers.values():
                     container.start()
                 break
@@ -121,10 +123,8 @@ class DockerCluster(RealCluster):
         self._wait(lambda: all(self._is_listening(name) for name in names))
         self._wait(self._has_meta_leader)
 
-    def _create_container(
-        self, name: str, names: Sequence[str], flags: Sequence[str], secret: bytes
-    ) -> Any:
-        port = self._ports[name]
+    def _create_container(self, name: str) -> Any:
+        port, names = self._ports[name], list(self._ports)
         argv = [*("-n", name, "--client_advertise", f"127.0.0.1:{port}")]
         if len(names) > 1:
             routes = ",".join(f"nats://{_format_alias(peer)}:6222" for peer in names)
@@ -133,11 +133,11 @@ class DockerCluster(RealCluster):
         if self._kind == "nats":
             argv += ["-js", "-sd", "/data"]
         elif len(names) > 1:
-            argv += ["--cluster_size", str(len(names))]
+            argv += ["--cluster_size", str(self._size)]
             argv += ["--cluster_secret_file", f"/data/{_SECRET}"]
         container = self._engine.containers.create(
             self._image,
-            [*argv, *flags],
+            [*argv, *self._flags],
             name=f"{self.name}-{name}",
             hostname=name,
             labels=docker_engine.build_labels(self.name),
@@ -150,7 +150,7 @@ class DockerCluster(RealCluster):
             tmpfs={"/tmp": ""},  # noqa: S108 - the container's own
         )
         if self._kind == "kvcore" and len(names) > 1:
-            container.put_archive("/data", _build_archive(_SECRET, secret))
+            container.put_archive("/data", _build_archive(_SECRET, self._secret))
         self._networks["peers"].connect(container, aliases=[_format_alias(name)])
         return container
 
@@ -217,6 +217,43 @@ class DockerCluster(RealCluster):
     async def resume(self, name: str | None = None) -> None:
         """Resume a container with `docker unpause`."""
         await asyncio.to_thread(self._containers[self._resolve_name(name)].unpause)
+
+    # Membership.
+
+    async def replace_disk(self, name: str | None = None) -> None:
+        """Replace a container and its volume with new ones, which `restart` starts."""
+        server = self._resolve_name(name)
+        await asyncio.to_thread(self._containers[server].remove, v=True, force=True)
+        self._containers[server] = await asyncio.to_thread(self._create_container, server)
+        assignment = dict(self._peer_network)
+        self._peer_network[server] = "peers"
+        await asyncio.to_thread(self._assign_networks, assignment)  # keep any partition
+
+    async def add_server(self) -> str:
+        """Start a new container with an empty volume, and return its server's name."""
+        if self._size == 1:
+            raise ValueError("a standalone server has no cluster to join; start with servers=3")
+        name = f"n{len(self._containers) + 1}"
+        self._ports[name], self._peer_network[name] = free_ports(1)[0], "peers"
+        self._containers[name] = await asyncio.to_thread(self._create_container, name)
+        await self.restart(name)
+        await asyncio.to_thread(self._wait, self._has_meta_leader)
+        return name
+
+    async def remove_server(self, name: str) -> None:
+        """Remove a server from the membership, without stopping its container."""
+        if self.explain_unsupported("remove_server"):
+            self._raise_unsupported("remove_server")
+        await replicas.remove_server(self, self._resolve_name(name))
+
+    def explain_unsupported(self, method: str) -> str:
+        """Return why this backend does not support a method, or "" if it does."""
+        if method == "remove_server" and self._kind == "nats":
+            return (
+                "nats-server accepts remove_server only from a system account, and these "
+                "containers have no user for it. Use Cluster.sim() or Cluster.docker(3)."
+            )
+        return super().explain_unsupported(method)
 
     # Network faults.
 

@@ -1,4 +1,4 @@
-"""Query a bucket's replicas and transfer its leadership through the JetStream API.
+"""Query a bucket's replicas, transfer its leadership and remove servers through the JetStream API.
 
 Each stream is a Raft group, whose leader lists the replicas in the `cluster` field of STREAM.INFO.
 During a partition, servers may report different leaders. The replies carry no term to break the
@@ -9,16 +9,19 @@ import asyncio
 import json
 from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any, Protocol
 
 from nats.aio.client import Client
 from nats.errors import Error as NatsError
 
+from kvcore.jetstream.errors import SERVER_NOT_MEMBER, SYSTEM_UNAVAILABLE
 from kvcore.structs import FrozenStruct
 
 INTERNAL_CLIENT = "kvcore-lab"  # hidden from `Cluster.operations` and the player
 _REQUEST_SECONDS = 2.0
+_REMOVAL_SECONDS = 30.0
+_RETRY_SECONDS = 0.1
 
 
 class Connectable(Protocol):
@@ -94,6 +97,30 @@ async def step_down(cluster: Connectable, bucket: str, to: str = "") -> None:
     body = json.dumps({"placement": {"preferred": to}}).encode() if to else b""
     async with connect_briefly(cluster) as client:
         await _request(client, f"$JS.API.STREAM.LEADER.STEPDOWN.KV_{bucket}", body)
+
+
+async def remove_server(cluster: Connectable, name: str) -> None:
+    """Remove a server from a kvcore cluster, retrying while the meta group has no leader."""
+    if len(cluster.urls) == 1:
+        raise ValueError("a standalone server has no cluster to leave")
+    body = json.dumps({"peer": name}).encode()
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + _REMOVAL_SECONDS
+    while clock() < deadline:
+        with suppress(NatsError, OSError):
+            async with connect_briefly(cluster) as client:
+                reply = await client.request("$JS.API.SERVER.REMOVE", body, _REQUEST_SECONDS)
+            error = json.loads(reply.data).get("error")
+            # An earlier attempt may have succeeded without a reply.
+            if error is None or error["err_code"] == SERVER_NOT_MEMBER.err_code:
+                return
+            if error["err_code"] != SYSTEM_UNAVAILABLE.err_code:
+                raise RuntimeError(error["description"])
+        await asyncio.sleep(_RETRY_SECONDS)
+    raise TimeoutError(
+        f"The removal of {name} was not confirmed. A membership change needs a majority of the "
+        "cluster's servers."
+    )
 
 
 async def _fetch_cluster_info(client: Client, bucket: str) -> dict[str, Any]:

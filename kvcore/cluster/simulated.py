@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from nats.aio.client import Client
 
 from kvcore import limits
+from kvcore.cluster import replicas
 from kvcore.cluster.base import (
     BaseCluster,
     ServerCard,
@@ -38,6 +39,8 @@ from kvcore.sim.simulation import Simulation
 from kvcore.sim.views import META, ReplicaView
 
 T = TypeVar("T")
+_JOIN_SECONDS = 30.0
+_POLL_SECONDS = 0.05
 
 
 class SimulatedCluster(BaseCluster):
@@ -226,6 +229,35 @@ class SimulatedCluster(BaseCluster):
     async def slow_disk(self, name: str, seconds: float) -> None:
         """Add `seconds` to every fsync of a server; 0 removes the delay."""
         self.simulation.slow_disk(name, _check_delay(seconds))
+
+    async def replace_disk(self, name: str | None = None) -> None:
+        """Kill a server if it is running, and replace its disk with an empty one."""
+        self._ensure_stopped(name)
+        self.simulation.replace_disk(name)
+
+    async def add_server(self) -> str:
+        """Start a new server with an empty disk, and return its name once it votes."""
+        name = self.simulation.add_server()
+        deadline = self.time() + _JOIN_SECONDS
+        while not any(view.server == name and name in view.voters for view in self.views(META)):
+            if self.time() > deadline:
+                raise TimeoutError(f"{name} has not joined: that takes a majority of the servers.")
+            await asyncio.sleep(_POLL_SECONDS)
+        return name
+
+    async def remove_server(self, name: str) -> None:
+        """Remove a server from the membership, without stopping it."""
+        await replicas.remove_server(self, self.simulation.host(name).name)
+
+    async def recover(self, name: str) -> None:
+        """Restart a server as the only member of a new cluster."""
+        self._ensure_stopped(name)
+        self.simulation.recover(name)
+        await self.restart(name)
+
+    def _ensure_stopped(self, name: str | None) -> None:
+        if self.simulation.host(name).node is not None:
+            self.simulation.crash(name)
 
     async def step_down(self, bucket: str, to: str = "") -> None:
         """Transfer a bucket's leadership directly, even if no client can reach the leader."""

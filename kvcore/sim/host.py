@@ -20,6 +20,7 @@ from kvcore.limits import Nanos
 from kvcore.node.config import NodeConfig
 from kvcore.node.effect_runner import SyncPolicy
 from kvcore.node.io import ClockSet
+from kvcore.node.membership.recovery import StoredCluster
 from kvcore.sim.clock import SimulatedClock
 from kvcore.sim.journal import ClientEvent
 from kvcore.sim.loop import VirtualLoop
@@ -200,6 +201,20 @@ class SimulatedHost:
         )
         if self.config.cluster is not None:  # join the cluster instead of bootstrapping it again
             self.config = replace(self.config, cluster=replace(self.config.cluster, members=()))
+
+    def recover(self) -> None:
+        """Rewrite the disk so that this server is a cluster of one. The server must be down."""
+        store = self._factories.make_engines(self.disk)["file"]
+        try:
+            cluster = StoredCluster({"file": store})
+            if self.name not in cluster.members:
+                raise StorageError(f"{self.name} was not a voting member of a cluster")
+            cluster_id = Random(f"{self._seed}/recovery {self.starts}").randbytes(8).hex()
+            store.write(cluster.build_recovery_batches(self.name, cluster_id)["file"])
+            store.sync()
+        finally:
+            store.close()
+        self.note("recover")
 
     def set_clock(self, date_ahead: Nanos) -> None:
         """Set this host's wall clock to an offset, in nanoseconds, from its monotonic clock."""

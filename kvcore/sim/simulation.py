@@ -20,6 +20,7 @@ when crashing a server that is down. `nemesis.py` calls them at random.
 
 import asyncio
 import errno
+import itertools
 from collections.abc import Callable, Coroutine, Sequence
 from copy import deepcopy
 from functools import partial
@@ -154,35 +155,39 @@ class Simulation:
 
     def _make_hosts(self, names: tuple[str, ...]) -> dict[str, SimulatedHost]:
         cluster = ClusterConfig(_CLUSTER_NAME, len(names), names, self._profile.timers)
-        settings, hosts = self._settings, {}
+        return {
+            name: self._make_host(name, number, cluster if len(names) > 1 else None)
+            for number, name in enumerate(names)
+        }
+
+    def _make_host(self, name: str, number: int, cluster: ClusterConfig | None) -> SimulatedHost:
+        settings, seed = self._settings, f"{self.seed}/{number}"
         factories: Factories = settings["factories"]
         if settings["log"] is not None:
             factories = replace(factories, make_engines=partial(_make_engines, log=settings["log"]))
-        for number, name in enumerate(names):
-            seed = f"{self.seed}/{number}"
-            config = NodeConfig(
-                server_name=name,
-                server_id=_generate_server_id(Random(f"{seed}/id")),
-                host=name,
-                port=_FIRST_PORT + number,
-                cluster=cluster if len(names) > 1 else None,
-                balances_direct_gets=self._profile.balances_direct_gets,
-                forgets_memory_streams=self._profile.forgets_memory_streams,
-                consensus=settings["consensus"],
-                store=settings["store"],
-            )
-            hosts[name] = SimulatedHost(
-                self.loop,
-                settings["configure"](config),
-                factories,
-                seed=seed,
-                sync=settings["sync"],
-                sink=DetailedSink(self.records.append, self.records.append_detail),
-                links=self.links,
-            )
-            hosts[name].on_client = self._journal_client_event
-            hosts[name].apply_rules = partial(apply_rules, hosts[name])
-        return hosts
+        config = NodeConfig(
+            server_name=name,
+            server_id=_generate_server_id(Random(f"{seed}/id")),
+            host=name,
+            port=_FIRST_PORT + number,
+            cluster=cluster,
+            balances_direct_gets=self._profile.balances_direct_gets,
+            forgets_memory_streams=self._profile.forgets_memory_streams,
+            consensus=settings["consensus"],
+            store=settings["store"],
+        )
+        host = SimulatedHost(
+            self.loop,
+            settings["configure"](config),
+            factories,
+            seed=seed,
+            sync=settings["sync"],
+            sink=DetailedSink(self.records.append, self.records.append_detail),
+            links=self.links,
+        )
+        host.on_client = self._journal_client_event
+        host.apply_rules = partial(apply_rules, host)
+        return host
 
     def __repr__(self) -> str:
         state = ", ".join(f"{name} {host.state.value}" for name, host in self.hosts.items())
@@ -427,6 +432,39 @@ class Simulation:
         if host.state in (HostState.CRASHED, HostState.POWERED_OFF):
             raise ValueError(f"{host.name} is {host.state.value}; restart it first")
         return host
+
+    # Membership.
+
+    def add_server(self) -> str:
+        """Start a server with an empty disk that joins the cluster, and return its name.
+
+        An existing partition does not apply to it.
+
+        Raises:
+            ValueError: The simulation has one standalone server.
+        """
+        cluster = next(iter(self.hosts.values())).config.cluster
+        if cluster is None:
+            raise ValueError("a standalone server has no cluster to join; start with servers=3")
+        self._journal_call("add_server")
+        number = len(self.hosts)
+        name = next(f"n{n}" for n in itertools.count(number + 1) if f"n{n}" not in self.hosts)
+        self.hosts[name] = self._make_host(name, number, replace(cluster, members=()))
+        self.hosts[name].start()
+        return name
+
+    def recover(self, name: str) -> None:
+        """Make a stopped server the only member of a new cluster, as `kvcore recover` does.
+
+        Raises:
+            ValueError: The server is running.
+            StorageError: Its disk holds no cluster in which it votes.
+        """
+        host = self.host(name)
+        if host.node is not None:
+            raise ValueError(f"{host.name} is running; crash it first")
+        host.recover()
+        self._journal_call("recover", name)
 
     # Network faults.
 

@@ -107,7 +107,7 @@ def test_simulated_cluster_fault_methods():
         assert set(cluster.supported_methods) == {
             *("crash", "restart", "pause", "resume", "power_cut", "disconnect"),
             *("partition", "cut", "heal", "step_down", "swap", "rewind"),
-            *("slow_links", "slow_disk"),
+            *("slow_links", "slow_disk", "replace_disk", "add_server", "remove_server", "recover"),
         }
         client = await cluster.connect()
         kv = await client.jetstream().create_key_value(bucket="b")
