@@ -20,6 +20,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--sim-seeds", type=int, metavar="COUNT", help="Run this many seeds per test")
     group.addoption("--sim-seed", type=int, metavar="SEED", help="Run only this seed")
     group.addoption("--sim-faults", metavar="SCHEDULE", help="Inject these faults, not random ones")
+    group.addoption("--sim-timeline", action="store_true", help="Print each run's full timeline")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -56,6 +57,7 @@ class _PytestInvocation:
         option = item.config.option
         self._item = item
         self.faults: str | None = option.sim_faults
+        self.prints_timeline: bool = option.sim_timeline
         self.seeds: Sequence[int] | None = None
         if option.sim_seed is not None:
             self.seeds = [option.sim_seed]

@@ -47,6 +47,27 @@ class Incarnation:
 OWNER: ContextVar[Incarnation | None] = ContextVar("owner", default=None)
 
 
+class FailedFuture:
+    """A view of a failed task or future that doesn't mark its exception as retrieved."""
+
+    def __init__(self, future: Any, owner: Incarnation | None) -> None:
+        self.owner = owner
+        self.error: BaseException = future._exception  # noqa: SLF001 - no public way
+        self._future = future
+
+    @property
+    def is_retrieved(self) -> bool:
+        """Whether any code has awaited the future or read its exception."""
+        return not self._future._log_traceback  # noqa: SLF001 - no public way
+
+    @property
+    def name(self) -> str:
+        """For example, "task renew_lease"."""
+        if isinstance(self._future, asyncio.Task):
+            return f"task {getattr(self._future.get_coro(), '__name__', self._future.get_name())}"
+        return "a future"
+
+
 class _OwnedHandle(asyncio.Handle):
     __slots__ = ()
     _context: Context
@@ -138,6 +159,7 @@ class ApplicationLoop(VirtualLoop):
         after_step: Called after each callback of an application.
         on_error: Called with an exception that no code handles, and the owner that raised it.
         on_task_error: Called with the exception of any application task, even if it is handled.
+        on_unretrieved: Called with a task or future that failed while no code was awaiting it.
         describe_caller: Returns the application's current line, for error messages.
         slept: The nanoseconds that `sleep_blocking` has added to the clock.
     """
@@ -149,6 +171,7 @@ class ApplicationLoop(VirtualLoop):
         self.after_step: Callable[[], None] = _ignore
         self.on_error: Callable[[BaseException, Incarnation | None], None] = _ignore
         self.on_task_error: Callable[[BaseException, Incarnation], None] = _ignore
+        self.on_unretrieved: Callable[[FailedFuture], None] = _ignore
         self.describe_caller: Callable[[], str] = str
         self.slept: Nanos = 0
         self._sleep_count = 0
@@ -206,17 +229,21 @@ class ApplicationLoop(VirtualLoop):
         return task
 
     def _finish_task(self, owner: Incarnation | None, task: Any) -> None:
-        error = task._exception  # noqa: SLF001 - `exception()` would mark it as retrieved
         if owner is not None:
             del owner.tasks[task]
-            if error is not None:
-                self.on_task_error(error, owner)
-        if error is not None:
-            self.at(self.now + _RETRIEVAL_NS, partial(self._report_if_unretrieved, owner, task))
+        self.report_failure(task, owner)
 
-    def _report_if_unretrieved(self, owner: Incarnation | None, task: Any) -> None:
-        if task._log_traceback:  # noqa: SLF001 - no public way
-            self.on_error(task.exception(), owner)
+    def report_failure(self, future: Any, owner: Incarnation | None) -> None:
+        """Pass a finished future's exception, if any, to `on_task_error` and `on_unretrieved`."""
+        if future._exception is not None:  # noqa: SLF001 - `exception()` marks it as retrieved
+            failed = FailedFuture(future, owner)
+            if owner is not None:
+                self.on_task_error(failed.error, owner)
+            self.at(self.now + _RETRIEVAL_NS, partial(self._report_if_unretrieved, failed))
+
+    def _report_if_unretrieved(self, failed: FailedFuture) -> None:
+        if not failed.is_retrieved:
+            self.on_unretrieved(failed)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         """Pass a callback's exception to `on_error`."""
@@ -277,9 +304,18 @@ class ApplicationLoop(VirtualLoop):
         slept, future = self.slept, self.create_future()
         job = super().run_in_executor(executor, func, *args)
         # Code that offloads in a loop must let time pass, as the handoff to a real thread does.
-        self.call_later(_OFFLOAD_SECONDS, _copy_outcome, job, future)
+        self.call_later(_OFFLOAD_SECONDS, self._deliver_outcome, job, future)
         self._rewind_sleeps(slept)
         return future
+
+    def _deliver_outcome(self, job: asyncio.Future[Any], target: asyncio.Future[Any]) -> None:
+        if target.cancelled():
+            return
+        if error := job.exception():
+            target.set_exception(error)
+            self.report_failure(target, OWNER.get())
+        else:
+            target.set_result(job.result())
 
     def _rewind_sleeps(self, slept_before: Nanos) -> None:
         self.elapsed -= self.slept - slept_before
@@ -329,7 +365,7 @@ class ApplicationLoop(VirtualLoop):
         if self.is_closed():
             return
         super().close()
-        self.after_step = self.on_error = self.on_task_error = _ignore
+        self.after_step = self.on_error = self.on_task_error = self.on_unretrieved = _ignore
         self.network = weakref.proxy(self.network)
         for transport in self._owned_transports:
             transport.detach()
@@ -402,15 +438,6 @@ class ApplicationLoop(VirtualLoop):
         if owner := OWNER.get():
             self.on_error(error, owner)  # a retry loop must not hide it
         raise error
-
-
-def _copy_outcome(source: asyncio.Future[Any], target: asyncio.Future[Any]) -> None:
-    if target.cancelled():
-        return
-    if error := source.exception():
-        target.set_exception(error)
-    else:
-        target.set_result(source.result())
 
 
 def _retrieve_exception(task: asyncio.Task[Any]) -> None:

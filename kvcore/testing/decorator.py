@@ -15,7 +15,7 @@ from kvcore.testing.failure import (
     is_user_frame,
 )
 from kvcore.testing.invocation import INVOCATION, Invocation
-from kvcore.testing.run import ScenarioOptions, ScenarioTest
+from kvcore.testing.run import ScenarioOptions, ScenarioResult, ScenarioTest
 from kvcore.testing.scenario import check_count
 from kvcore.testing.search import (
     DEFAULT_SEEDS,
@@ -90,6 +90,7 @@ def _wrap_test(settings: SearchSettings) -> Callable[..., None]:
             settings.options,
             faults=invocation.faults if invocation else None,
             shrink_runs=settings.shrink_runs,
+            on_run=_print_timeline if invocation and invocation.prints_timeline else None,
         )
         if failure is not None:
             raise _annotate_error(failure, test.__name__, invocation)
@@ -97,6 +98,10 @@ def _wrap_test(settings: SearchSettings) -> Callable[..., None]:
     # pytest reads the signature to find fixtures.
     vars(run_seeds).update(__signature__=signature, search_settings=settings)
     return run_seeds
+
+
+def _print_timeline(result: ScenarioResult) -> None:
+    print(f"\nTimeline of seed {result.seed}:", *result.timeline, sep="\n")
 
 
 def _bind_test(test: AsyncTest, args: Sequence[Any], kwargs: dict[str, Any]) -> ScenarioTest:
@@ -133,13 +138,14 @@ def _annotate_error(
 
 def _format_replay(failure: ScenarioFailure, invocation: Invocation) -> list[str]:
     command = invocation.format_command(failure.seed, failure.schedule)
+    leak = "If the replay differs, an earlier seed may have left state in a module or a fixture."
     if (hash_seed := os.environ.get("PYTHONHASHSEED", "")).isdecimal():
-        return [f"  PYTHONHASHSEED={hash_seed} {command}"]
+        return [f"  PYTHONHASHSEED={hash_seed} {command}", leak]
     # Python's random hash key has no equivalent PYTHONHASHSEED.
     return [
         f"  {command}",
-        "If the replay differs, your code may depend on the order of a set.",
-        "Set PYTHONHASHSEED=0 and run the test again to get a command that fixes that order.",
+        leak,
+        "If your code depends on the order of a set, run the test again with PYTHONHASHSEED=0.",
     ]
 
 

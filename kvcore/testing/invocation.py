@@ -11,6 +11,7 @@ class Invocation(Protocol):
 
     seeds: Sequence[int] | None
     faults: str | None
+    prints_timeline: bool
 
     def format_command(self, seed: int, faults: str) -> str:
         """Return the shell command that replays one run of the test."""

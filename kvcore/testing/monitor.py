@@ -8,7 +8,7 @@ from types import TracebackType
 
 from kvcore.limits import SECOND_NS
 from kvcore.sim.application import ApplicationProcess
-from kvcore.sim.application_loop import ApplicationLoop, Incarnation
+from kvcore.sim.application_loop import ApplicationLoop, FailedFuture, Incarnation
 from kvcore.sim.errors import NoTracebackError
 from kvcore.testing.timeline import ScenarioTimeline
 
@@ -18,22 +18,28 @@ _PROGRAMMING_ERRORS = (NameError, AttributeError, TypeError, ImportError, Syntax
 
 
 class ScenarioMonitor:
-    """Records the first failure of a scenario. `ended` completes when the scenario is over."""
+    """Records the first failure of a scenario. `ended` completes when the scenario is over.
+
+    `is_application_broken` is true if the failure is a crash loop or a dead background task.
+    """
 
     def __init__(self, loop: ApplicationLoop) -> None:
         self.timeline = ScenarioTimeline(loop.time)
         self.error: BaseException | None = None
         self.ended = loop.create_future()
+        self.is_application_broken = False
         self._loop = loop
+        self._unretrieved: list[FailedFuture] = []
         self._invariants: list[tuple[Callable[[], object], str, TracebackType]] = []
         loop.after_step = self.check_invariants
         loop.on_error = self.report_unhandled
         loop.on_task_error = self.report_handled
+        loop.on_unretrieved = self._report_unretrieved
 
     def end(self) -> None:
         """End the scenario. Later events and errors are ignored."""
         self.timeline.close()
-        self._invariants = []
+        self._invariants, self._unretrieved = [], []
         if not self.ended.done():
             self.ended.set_result(None)
 
@@ -55,8 +61,34 @@ class ScenarioMonitor:
         fatal_types = (AssertionError, *_PROGRAMMING_ERRORS) if owner else (Exception,)
         if fatal := _find_fatal_error(error, fatal_types):
             self.fail(fatal, source)
-        elif not isinstance(error, SystemExit):
+        else:
             self.timeline.record("error", source, f"raised {summarize_error(error)}")
+
+    def _report_unretrieved(self, failed: FailedFuture) -> None:
+        owner, error = failed.owner, failed.error
+        source = owner.name if owner else "test"
+        if fatal := _find_fatal_error(error, (AssertionError, *_PROGRAMMING_ERRORS)):
+            self.fail(fatal, source)
+        elif isinstance(error, Exception):
+            self.timeline.record("error", source, f"{failed.name} raised {summarize_error(error)}")
+            is_expected = owner is not None and self.timeline.first_fault_time < math.inf
+            if not is_expected and not _is_client_internal(error):
+                self._unretrieved.append(failed)  # the code may still await it later
+
+    def check_background_tasks(self) -> None:
+        """Fail if a task died unnoticed: one of the test's, or an application's before a fault."""
+        for failed in self._unretrieved:
+            owner = failed.owner
+            if failed.is_retrieved or (owner and owner.is_dead):
+                continue
+            source, when = (owner.name, " before any fault") if owner else ("test", "")
+            note = f"In {source}, {failed.name} raised this{when}, and no code awaited it."
+            failed.error.add_note(note)
+            self._fail_as_broken(failed.error, source)
+
+    def _fail_as_broken(self, error: BaseException, source: str) -> None:
+        self.is_application_broken |= not self.ended.done()
+        self.fail(error, source)
 
     def add_invariant(
         self, predicate: Callable[[], object], message: str, origin: TracebackType
@@ -93,11 +125,10 @@ class ScenarioMonitor:
             if not isinstance(error, Exception):
                 error = RuntimeError(f"{first.name} exited with {error!r}")
             error.add_note(f"{first.name} crashed before any fault, and never recovered.")
-            self.fail(error, first.name)
+            self._fail_as_broken(error, first.name)
 
     def _is_crash_looping(self, process: ApplicationProcess) -> bool:
-        fault_times = (entry.time for entry in self.timeline.entries if entry.kind == "fault")
-        if not process.crashes or process.crashes[0][0] >= next(fault_times, math.inf):
+        if not process.crashes or process.crashes[0][0] >= self.timeline.first_fault_time:
             return False
         uptimes = process.uptimes
         has_recovered = process.has_finished or max(uptimes) > 2 * uptimes[0] + _STARTUP_SECONDS
@@ -114,9 +145,17 @@ def _evaluate(predicate: Callable[[], object]) -> bool:
     if inspect.iscoroutine(value):
         value.close()
         raise TypeError("An invariant can't be async. Assert in a task or a process instead.")
-    if value is None:
-        raise TypeError("An invariant must return True or False, but it returned None.")
+    if value is None or _is_always_true(value):
+        raise TypeError(f"An invariant must return True or False, but it returned {value!r}.")
     return bool(value)
+
+
+def _is_always_true(value: object) -> bool:
+    """Detect a missing call, a missing `all()`, and a message inside the lambda's parentheses."""
+    match value:
+        case [bool(), *_]:
+            return True
+    return inspect.isgenerator(value) or inspect.isroutine(value)
 
 
 def _find_fatal_error(

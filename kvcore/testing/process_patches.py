@@ -6,6 +6,7 @@ originals for code outside an application process.
 
 import asyncio
 import logging
+import re
 import signal
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -13,9 +14,10 @@ from contextlib import ExitStack, contextmanager
 from functools import partial, partialmethod
 from typing import Any, TextIO
 
+from nats.aio.client import Client
 from nats.aio.subscription import Subscription
 
-from kvcore.sim.application_loop import OWNER, Incarnation
+from kvcore.sim.application_loop import OWNER, ApplicationLoop, Incarnation
 from kvcore.sim.loop import get_virtual_loop
 from kvcore.testing.monitor import ScenarioMonitor, summarize_error
 
@@ -51,6 +53,8 @@ def patch_process_state(monitor: ScenarioMonitor) -> Iterator[None]:
         # With a handler in place, an application's basicConfig() does nothing.
         (logging.root, "handlers", lambda real: [*real] or [logging.lastResort]),
         (Subscription, "_start", lambda real: partialmethod(_start_subscription, real, monitor)),
+        (Client, "connect", lambda real: partialmethod(_connect_without_tls, real)),
+        (asyncio.tasks, "_GatheringFuture", _report_failed_gathers),
         (asyncio, "all_tasks", lambda real: partial(_list_tasks, real)),
         (asyncio, "as_completed", lambda real: partial(_start_in_order, real)),
         (signal, "signal", lambda real: partial(_set_signal_handler, real)),
@@ -88,6 +92,27 @@ def _start_subscription(
         await error_cb(error)
 
     real(subscription, report if get_virtual_loop() else error_cb)
+
+
+def _connect_without_tls(
+    client: Client, real: Any, servers: Any = "nats://localhost:4222", *args: Any, **options: Any
+) -> Any:
+    # nats-py would retry a failed TLS or WebSocket handshake for minutes, and the test would pass.
+    if get_virtual_loop():
+        use_tcp = partial(re.sub, r"^(tls|wss?)://", "nats://")
+        servers = use_tcp(servers) if isinstance(servers, str) else list(map(use_tcp, servers))
+        options = {name: value for name, value in options.items() if not name.startswith("tls")}
+    return real(client, servers, *args, **options)
+
+
+def _report_failed_gathers(real: Any) -> type:
+    # `gather` retrieves the exceptions of its tasks, even if no code awaits its own result.
+    def set_exception(future: asyncio.Future[Any], error: BaseException) -> None:
+        real.set_exception(future, error)
+        if isinstance(loop := future.get_loop(), ApplicationLoop):
+            loop.report_failure(future, OWNER.get())
+
+    return type(real.__name__, (real,), {"set_exception": set_exception})
 
 
 def _list_tasks(real: Any, loop: asyncio.AbstractEventLoop | None = None) -> Any:

@@ -62,6 +62,7 @@ class ScenarioResult:
         timeline: The events up to the failure or the end of the test.
         simulation: The closed simulation, with its trace.
         seconds: The virtual time at which the run ended.
+        is_application_broken: Whether the failure is a crash loop or a dead background task.
     """
 
     seed: int
@@ -70,6 +71,7 @@ class ScenarioResult:
     timeline: list[TimelineEntry] = field(repr=False)
     simulation: Simulation
     seconds: float
+    is_application_broken: bool = False
 
     @cached_property
     def digest(self) -> str:
@@ -129,7 +131,8 @@ def run_scenario(
     # Killed tasks keep the monitor in memory.
     error, monitor.error = monitor.error, None
     timeline, monitor.timeline.entries = monitor.timeline.entries, []
-    return ScenarioResult(seed, scenario.faults, error, timeline, simulation, seconds)
+    is_broken = monitor.is_application_broken
+    return ScenarioResult(seed, scenario.faults, error, timeline, simulation, seconds, is_broken)
 
 
 async def _supervise_test(
@@ -149,6 +152,7 @@ async def _supervise_test(
     await asyncio.wait([monitor.ended], timeout=time_limit)
     if not monitor.ended.done():
         scenario.check_applications_ran()  # a crash loop is the more useful error
+        monitor.check_background_tasks()
         text = f"The test exceeded its time_limit of {time_limit:g} virtual seconds"
         monitor.fail(SimulationStalled(f"{text}: it waits {describe_wait(body)}."))
 
@@ -163,7 +167,9 @@ async def _run_test(test: ScenarioTest, scenario: Scenario, monitor: ScenarioMon
     if not inspect.isawaitable(awaitable):
         raise TypeError("A simulated test must be an async function.")
     await awaitable
+    scenario.check_faults_ran()
     scenario.check_applications_ran()
     monitor.check_invariants()
     await asyncio.sleep(_LAST_ERRORS_SECONDS)
+    monitor.check_background_tasks()
     monitor.end()

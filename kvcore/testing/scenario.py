@@ -8,7 +8,7 @@ import re
 import sys
 import weakref
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 from random import Random
 from types import TracebackType
@@ -60,6 +60,7 @@ class Scenario:
         self._replay = replay
         self._load_main = load_main
         self._fault_seconds = 0.0
+        self._injections: list[Coroutine[Any, Any, None]] = []
         self._applications: list[list[ApplicationProcess]] = []
         self._spawn_counts: Counter[str] = Counter()
 
@@ -93,7 +94,8 @@ class Scenario:
         A failed assertion in any task or callback fails the test. So does an unhandled NameError,
         AttributeError, TypeError, ImportError or SyntaxError. After any other exception in `main`,
         the process restarts, and the test fails only if it crashes from the start and never
-        recovers. The output of `print` and `logging` goes to the timeline.
+        recovers. A background task that dies before any fault fails the test unless some code
+        awaits it. The output of `print` and `logging` goes to the timeline.
 
         Args:
             main: An async function, or its name as "module:function".
@@ -151,18 +153,19 @@ class Scenario:
         line = linecache.getline(caller.f_code.co_filename, caller.f_lineno).strip()
         self._monitor.add_invariant(predicate, message or f"invariant violated: {line}", origin)
 
-    async def inject_faults(
+    def inject_faults(
         self,
         seconds: float = 60,
         *,
         faults: Sequence[str] | None = None,
         count: int | None = None,
         duration: tuple[float, float] = (0.5, 20),
-    ) -> None:
+    ) -> Coroutine[Any, Any, None]:
         """Inject random faults, and return once `seconds` have passed and all are undone.
 
         Server faults mostly target the leaders of the application's streams and buckets. Elections
-        and reconnects may still be in progress when this returns.
+        and reconnects may still be in progress when this returns. The test fails if it never awaits
+        the call.
 
         Args:
             seconds: The virtual time during which faults occur.
@@ -177,6 +180,16 @@ class Scenario:
         Raises:
             ValueError: An argument is invalid, or a fault does not apply to this scenario.
         """
+        self._injections.append(self._inject_faults(seconds, faults, count, duration))
+        return self._injections[-1]
+
+    async def _inject_faults(
+        self,
+        seconds: float,
+        faults: Sequence[str] | None,
+        count: int | None,
+        duration: tuple[float, float],
+    ) -> None:
         check_seconds("seconds", seconds)
         _check_duration(duration)
         count = math.ceil(seconds / _SECONDS_PER_FAULT) if count is None else count
@@ -229,6 +242,11 @@ class Scenario:
         """
         wire_history.assert_linearizable(self.simulation, bucket, direct_gets=direct_gets)
 
+    def check_faults_ran(self) -> None:
+        """Fail if `inject_faults` was never awaited. `run_scenario` calls this after the test."""
+        if inspect.CORO_CREATED in map(inspect.getcoroutinestate, self._injections):
+            self._monitor.fail(RuntimeError("No faults ran. Write `await sim.inject_faults(...)`."))
+
     def check_applications_ran(self) -> None:
         """Fail if an application never ran. `run_scenario` calls this after the test."""
         for processes in self._applications:
@@ -238,6 +256,9 @@ class Scenario:
         """Prepare for teardown. `run_scenario` calls this last."""
         for process in self.processes:
             process.release()
+        while self._injections:
+            if inspect.getcoroutinestate(call := self._injections.pop()) == inspect.CORO_CREATED:
+                call.close()  # `check_faults_ran` replaces Python's "never awaited" warning
         # Killed tasks are never freed. They refer to this object, and must not retain the cluster.
         self.simulation = weakref.proxy(self.simulation)
         self.cluster = weakref.proxy(self.cluster)

@@ -36,6 +36,7 @@ def find_failure(
     *,
     faults: Sequence[Fault] | str | None = None,
     shrink_runs: int | None = None,
+    on_run: Callable[[ScenarioResult], object] | None = None,
 ) -> ScenarioFailure | None:
     """Return a test's first failure, shrunk, or None if every seed passes.
 
@@ -46,6 +47,7 @@ def find_failure(
         options: The cluster and the limits.
         faults: A schedule from a report, to replay instead of random faults. It is not shrunk.
         shrink_runs: The most runs to spend on shrinking. The default is 30.
+        on_run: Called with the first run of each seed, whether it passes or fails.
 
     Raises:
         ValueError: There are no seeds, or the schedule is invalid.
@@ -58,9 +60,16 @@ def find_failure(
     __tracebackhide__ = True
     settings = getattr(test, "search_settings", None) or SearchSettings(test)
     budget = settings.shrink_runs if shrink_runs is None else shrink_runs
+    needs_control_run = faults is None
     for seed in count_progress(settings.seeds if seeds is None else expand_seeds(seeds), "seeds"):
         run = partial(run_scenario, settings.test, seed, options or settings.options)
         result = run(faults)
+        if on_run is not None:
+            on_run(result)
+        if needs_control_run and result.error is None and _has_error_before_faults(result):
+            # Faults can hide a crash loop: a pause or a timeout looks like a recovery.
+            control, needs_control_run = run([]), False
+            result = control if control.is_application_broken else result
         if result.error is None:
             continue
         if _is_test_runner_signal(result.error):
@@ -76,6 +85,11 @@ def expand_seeds(seeds: int | Iterable[int]) -> list[int]:
     if not expanded or not all(isinstance(seed, int) for seed in expanded):
         raise ValueError(f"seeds must be a positive count or a list of integers, not {seeds!r}.")
     return expanded
+
+
+def _has_error_before_faults(result: ScenarioResult) -> bool:
+    kinds = (entry.kind for entry in result.timeline if entry.kind in ("error", "fault"))
+    return bool(result.faults) and next(kinds, None) == "error"
 
 
 def _is_test_runner_signal(error: BaseException) -> bool:

@@ -1,5 +1,6 @@
 """The timeline of a scenario: faults, leader changes and the output of each process."""
 
+import math
 from collections.abc import Callable
 from typing import Literal, TypeAlias
 
@@ -34,6 +35,7 @@ class ScenarioTimeline:
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self.entries: list[TimelineEntry] = []
+        self.first_fault_time = math.inf
         self._clock = clock
         self._is_open = True
         self._is_partitioned = False
@@ -42,6 +44,8 @@ class ScenarioTimeline:
         """Add an event at the current time."""
         if self._is_open:
             self.entries.append(TimelineEntry(self._clock(), kind, source, text))
+            if kind == "fault":
+                self.first_fault_time = min(self.first_fault_time, self._clock())
 
     def record_trace(self, trace: Trace) -> None:
         """Add a trace record if it is a server fault, a network fault or a leader change."""

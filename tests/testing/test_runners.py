@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.environments import ROOT
+
 pytestmark = pytest.mark.slow
 
 TESTS = """
@@ -65,6 +67,7 @@ def run_failing(command: str, folder: Path) -> str:
     environment = {
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "PYTEST_ADDOPTS": "-W error -p no:nbval -p no:hypothesispytest",
+        "PYTHONPATH": str(ROOT),
     }
     done = subprocess.run(
         command,
@@ -93,6 +96,12 @@ def test_command_printed_under_xdist_replays_the_same_run(tmp_path):
     digest, command = re.search(r"digest (\w+).*\nE +(.*)", report).groups()
     assert "python -m pytest" in command
     assert digest in run_failing(command, folder)
+
+
+def test_timeline_option_prints_passing_and_failing_runs(tmp_path):
+    (tmp_path / "test_worker.py").write_text(TESTS)
+    report = run_failing("python -m pytest --sim-seeds=3 --sim-timeline", tmp_path)
+    assert re.findall(r"Timeline of seed (\d):\n.*app1 +started", report) == ["0", "1", "2"]
 
 
 def test_notebook_shows_a_stable_report_and_keeps_its_cluster(tmp_path):
