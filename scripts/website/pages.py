@@ -109,7 +109,7 @@ def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
 
 
 def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> None:
-    """Write the home page, with the animation and the README's table of lessons."""
+    """Write the home page, with the animation, the tracks and the README's table of lessons."""
     readme = (course.COURSE.parent / "README.md").read_text()
     topics = {row["name"]: markdown2html(row["topics"]) for row in _ROW.finditer(readme)}
     with Simulation(3, seed=7) as simulation:
@@ -125,7 +125,14 @@ def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> 
         for lesson in lessons
     ]
     source = os.environ.get("GITHUB_REPOSITORY")  # of the workflow that builds the site
-    _write(folder / "index.html", "index.html", lessons=rows, prefetch=prefetch, source=source)
+    values = {"lessons": rows, "tracks": _render_tracks(), "prefetch": prefetch, "source": source}
+    _write(folder / "index.html", "index.html", **values)
+
+
+def _render_tracks() -> str:
+    start_page = nbformat.read(course.COURSE / course.START_PAGE, as_version=4)
+    (tracks,) = [cell for cell in start_page.cells if cell.id == "tracks"]
+    return _LINK.sub(r'href="lessons/\1.html', markdown2html(tracks.source))
 
 
 def _write_glossary(folder: Path) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 import kvcore.lab
 import kvcore.testing
-from kvcore.lessons import find_lesson, notebooks
+from kvcore.lessons import find_lesson, lessons, notebooks
 from tests.browser.conftest import FLAGS, ROOT
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
 from tests.support.jupyterlab import Lab
@@ -90,7 +90,9 @@ def test_home_page_animates_and_links_to_first_lesson(site, page, screenshots):
     page.screenshot(path=screenshots / "site.png")
     link = page.get_by_role("link", name="Run lesson 00 here").first.get_attribute("href")
     assert link.startswith(f"live/lab/index.html?path=work/{LESSON}&")
-    assert page.get_by_role("row").count() == 1 + 20
+    assert page.locator("table.lessons tbody tr").count() == len(lessons())
+    first_essential = page.locator(".tracks td a").first.get_attribute("href")
+    assert first_essential == "lessons/00_start_here.html"
 
 
 @pytest.mark.parametrize(

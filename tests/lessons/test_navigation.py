@@ -19,7 +19,8 @@ def list_links(text):
 
 
 def test_start_page_lists_every_lesson_with_its_duration():
-    listed = re.findall(r"\]\((\w+\.ipynb)\) \|.*\| (\d+) \|", read_prose(COURSE / START_PAGE))
+    course_map = read_prose(COURSE / START_PAGE).partition("## Course map")[2]
+    listed = re.findall(r"\]\((\w+\.ipynb)\) \|.*\| (\d+) \|", course_map)
     stated = [(path.name, re.search(r"Time: (\d+)", read_prose(path))[1]) for path in lessons()]
     assert listed == stated
 
