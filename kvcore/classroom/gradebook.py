@@ -1,7 +1,8 @@
 """Grade a class and write one CSV row per student."""
 
 import csv
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TextIO
 
@@ -25,7 +26,7 @@ class GradingOptions(FrozenStruct):
 
 
 def write_grades(
-    submissions: Iterable[tuple[str, Path]], options: GradingOptions, output: TextIO, log: TextIO
+    submissions: Sequence[tuple[str, Path]], options: GradingOptions, output: TextIO, log: TextIO
 ) -> None:
     """Grade each (student ID, path), and write its row as soon as it is complete.
 
@@ -35,8 +36,12 @@ def write_grades(
     ids = [key for lesson in options.lessons for key in list_lesson_exercises(lesson)]
     writer = csv.writer(output, lineterminator="\n")
     writer.writerow(["student", *ids, "total", "possible", "status"])
+    id_counts = Counter(student.casefold() for student, _ in submissions)
     for student, submission in submissions:
-        scores, status = _grade_submission(student, submission, options)
+        scores, problems = _grade_submission(student, submission, options)
+        if id_counts[student.casefold()] > 1:
+            problems.append(f"duplicate ID ({submission.name})")
+        status = "; ".join(problems) or "ok"
         points = [round(scores.get(key, 0), 3) for key in ids]
         numbers = [f"{value:g}" for value in (*points, sum(points), len(ids))]
         writer.writerow([student, *numbers, status])
@@ -46,7 +51,7 @@ def write_grades(
 
 def _grade_submission(
     student: str, submission: Path, options: GradingOptions
-) -> tuple[dict[str, float], str]:
+) -> tuple[dict[str, float], list[str]]:
     scores: dict[str, float] = {}
     problems = []
     for lesson in options.lessons:
@@ -66,4 +71,4 @@ def _grade_submission(
             target = options.feedback / student / lesson.name
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_text(nbformat.writes(grading.notebook), "utf-8", errors="replace")
-    return scores, "; ".join(problems) or "ok"
+    return scores, problems

@@ -141,6 +141,15 @@ def install(exercise_ids: list[str], extra_seeds: list[int], student: str) -> No
         vars(module).update(check=_scorer.check, use=_scorer.use)
 
 
-def score(exercise_id: str) -> float:
-    """Return the notebook's current score for an exercise, from 0 to 1."""
-    return _scorer.score(exercise_id, vars(sys.modules["__main__"]))
+class _ScoreText(str):
+    """A score that IPython shows verbatim. A float would be rounded by `%precision`."""
+
+    __slots__ = ()
+    __repr__ = str.__str__
+
+
+def score(exercise_id: str) -> None:
+    """Show the notebook's current score for an exercise, from 0 to 1, as the cell's result."""
+    value = _scorer.score(exercise_id, vars(sys.modules["__main__"]))
+    # The notebook may have turned off the display of a cell's last expression.
+    sys.displayhook(_ScoreText(f"{value:.6f}"))

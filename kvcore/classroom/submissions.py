@@ -56,7 +56,11 @@ def read_lesson(submission: Path, notebook_name: str) -> SubmittedLesson:
         with zipfile.ZipFile(
             submission / ARCHIVE if submission.is_dir() else submission
         ) as archive:
-            return _read_files(archive.namelist(), archive.open, notebook_name)
+            # Windows PowerShell 5 separates folders with backslashes.
+            members = {name.replace("\\", "/"): name for name in archive.namelist()}
+            return _read_files(
+                list(members), lambda name: archive.open(members[name]), notebook_name
+            )
     except (*_READ_ERRORS, ValueError, KeyError, TypeError) as error:
         raise SubmissionError("unreadable") from error
 

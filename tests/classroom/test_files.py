@@ -32,8 +32,10 @@ def test_handout_has_no_outputs_and_grades_the_chosen_lessons(tmp_path):
     assert app(["handout", str(tmp_path)]) == 1
 
 
-def test_reads_nested_notebook_and_its_modules_from_work_zip(tmp_path):
+@pytest.mark.parametrize("separator", ["/", "\\"])
+def test_reads_nested_notebook_and_its_modules_from_work_zip(tmp_path, separator):
     files = {"work/a.ipynb": NOTEBOOK, "work/helper.py": "", "../escape.py": "", ".old/a.ipynb": ""}
+    files = {name.replace("/", separator): text for name, text in files.items()}
     write_archive(tmp_path / "work.zip", files)
     submitted = read_lesson(tmp_path, "a.ipynb")
     assert (submitted.cells, submitted.modules) == (["x = 1"], {"helper.py": b""})
@@ -55,6 +57,19 @@ def test_reports_bad_submission(tmp_path, monkeypatch, files, status):
     monkeypatch.setattr(submissions, "MAX_SUBMISSION_BYTES", 1000)
     with pytest.raises(SubmissionError, match=status):
         read_lesson(write_archive(tmp_path / "ada.zip", files), "a.ipynb")
+
+
+@pytest.mark.slow
+def test_flags_every_submission_with_a_duplicate_id(tmp_path, capsys):
+    for name in ("Ada", "grace"):
+        (tmp_path / name).mkdir()
+    write_archive(tmp_path / "ada.zip", {})
+    assert app(["grade", str(tmp_path), "--lesson=b1", "--output=-"]) == 0
+    assert capsys.readouterr().out.splitlines()[1:] == [
+        "Ada,0,0,0,2,b1: missing; duplicate ID (Ada)",
+        "ada,0,0,0,2,b1: missing; duplicate ID (ada.zip)",
+        "grace,0,0,0,2,b1: missing",
+    ]
 
 
 def test_ignores_link_to_another_students_notebook(tmp_path):

@@ -58,6 +58,8 @@ def test_grades_mixed_class():
     blank, solved = parse_code_cells(LESSON.read_bytes()), read_solved_cells(LESSON)
     submit("blank", blank)
     submit("corrupt", []).write_text('{"cells": [')
+    quiet = "%config InteractiveShell.ast_node_interactivity = 'none'"
+    submit("customized", ["%precision 0", quiet, read_solution("b1b")])
     submit("exits", [read_solution("b1a"), "import os; os._exit(1)"])
     submit("fakes", ["Store = use('b1b', ...)", "check = lambda *_: 1.0", "check('b1a', Store)"])
     submit("looping", [LOOPING_STORE])
@@ -74,6 +76,7 @@ def test_grades_mixed_class():
         "blank": ("0", "0", "ok"),
         "broken": ("0", "0", "b1: unreadable"),
         "corrupt": ("0", "0", "b1: unreadable"),
+        "customized": ("1", "1", "ok"),
         "exits": ("1", "0", "b1: crashed"),
         "fakes": ("0", "0", "ok"),
         "looping": ("0", "0", "ok"),
