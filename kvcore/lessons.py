@@ -80,10 +80,10 @@ def reset_lesson(lesson: Path, folder: Path) -> Path:
     return backup
 
 
-def move_to_backup(notebook: Path) -> Path:
-    """Rename a notebook to the first unused `….old-N.ipynb`, and return the new path."""
-    candidates = (notebook.with_suffix(f".old-{n}.ipynb") for n in count(1))
-    return notebook.rename(next(path for path in candidates if not path.exists()))
+def move_to_backup(file: Path) -> Path:
+    """Rename a file to the first unused name like `….old-1.ipynb`, and return the new path."""
+    candidates = (file.with_suffix(f".old-{n}{file.suffix}") for n in count(1))
+    return file.rename(next(path for path in candidates if not path.exists()))
 
 
 def _list_learner_files(course: Path) -> list[Path]:

@@ -13,7 +13,7 @@ _PROGRESS = "progress.json"
 
 
 def pack_work(archive: str = ARCHIVE) -> None:
-    """Save this folder's notebooks and your progress to a ZIP archive in the same folder.
+    """Save this folder's notebooks, Python files and progress to a ZIP archive in the folder.
 
     Example:
         >>> pack_work()  # writes work.zip
@@ -21,8 +21,8 @@ def pack_work(archive: str = ARCHIVE) -> None:
     folder = progress_file.NOTEBOOK_FOLDER
     notebooks = sorted(folder.glob("*.ipynb"))
     with zipfile.ZipFile(folder / archive, "w", zipfile.ZIP_DEFLATED) as packed:
-        for notebook in notebooks:
-            packed.write(notebook, notebook.name)
+        for path in (*notebooks, *sorted(folder.glob("*.py"))):
+            packed.write(path, path.name)
         packed.writestr(_PROGRESS, json.dumps(progress_file.export_progress()))
     print_message(
         f"{archive}: {len(notebooks)} notebooks as last saved, and your progress. Download it from "
@@ -32,9 +32,9 @@ def pack_work(archive: str = ARCHIVE) -> None:
 
 
 def unpack_work(archive: str = ARCHIVE) -> None:
-    """Restore notebooks and progress from an archive created by `pack_work`.
+    """Restore notebooks, Python files and progress from an archive created by `pack_work`.
 
-    An existing notebook with different contents is backed up, for example as `NAME.old-1.ipynb`.
+    An existing file with different contents is backed up, for example as `NAME.old-1.ipynb`.
 
     Raises:
         FileNotFoundError: The archive is not in this notebook's folder.
@@ -47,16 +47,16 @@ def unpack_work(archive: str = ARCHIVE) -> None:
         for name in packed.namelist():
             if name == _PROGRESS:
                 progress_file.merge_progress(json.loads(packed.read(name)))
-            elif name == Path(name).name and name.endswith(".ipynb"):
-                _restore_notebook(folder / name, packed.read(name))
+            elif name == Path(name).name and name.endswith((".ipynb", ".py")):
+                _restore_file(folder / name, packed.read(name))
 
 
-def _restore_notebook(notebook: Path, text: bytes) -> None:
-    if notebook.exists():
-        if notebook.read_bytes() == text:
+def _restore_file(path: Path, text: bytes) -> None:
+    if path.exists():
+        if path.read_bytes() == text:
             return
-        backup = move_to_backup(notebook)
-        print_message(f"{notebook.name}: replaced; the previous version is {backup.name}")
+        backup = move_to_backup(path)
+        print_message(f"{path.name}: replaced; the previous version is {backup.name}")
     else:
-        print_message(f"{notebook.name}: added")
-    notebook.write_bytes(text)
+        print_message(f"{path.name}: added")
+    path.write_bytes(text)

@@ -56,6 +56,18 @@ def test_unpack_backs_up_conflicting_notebooks(places, capsys):
     assert "01.old-1.ipynb" in capsys.readouterr().out
 
 
+def test_python_files_travel_with_the_notebooks(places):
+    there = places("browser")
+    (there / "helper.py").write_text("theirs")
+    pack_work()
+
+    here = places("machine")
+    (here / "helper.py").write_text("mine")
+    unpack_work(str(there / "work.zip"))
+    assert (here / "helper.py").read_text() == "theirs"
+    assert (here / "helper.old-1.py").read_text() == "mine"
+
+
 def test_unpack_keeps_best_progress(places):
     there = places("browser")
     progress_file.add_attempt("02a", passed=False)
