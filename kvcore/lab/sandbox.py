@@ -33,6 +33,7 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from kvcore import limits
 from kvcore.cluster.cell_progress import CELL_PROGRESS, report_progress
+from kvcore.custom_code import CustomCodeError
 from kvcore.lab import traceback_text
 from kvcore.lab.sampling import interrupt, sampled
 from kvcore.lab.traceback_text import find_source_files
@@ -340,11 +341,16 @@ def _is_interface_error(error: BaseException, learner: object) -> bool:
 
     For example: "increment() takes 1 positional argument", or a missing method.
     """
-    functions = learner if isinstance(learner, tuple) else (learner,)
-    names = "|".join(
-        re.escape(name) for function in functions if (name := getattr(function, "__name__", ""))
-    )
-    call, attribute = rf"(?<!\w)({names})(\.\w+)?\(\)", f"'({names})' object has no attribute"
-    if not names or not isinstance(error, TypeError | AttributeError):
+    names = "|".join(map(re.escape, _list_names(learner)))
+    if not names or not isinstance(error, TypeError | AttributeError | CustomCodeError):
         return False
-    return bool(re.search(call if isinstance(error, TypeError) else attribute, str(error)))
+    call, attribute = rf"(?<!\w)({names})(\.\w+)?\(\)", f"'({names})' object has no attribute"
+    return bool(re.search(f"{call}|{attribute}", str(error)))
+
+
+def _list_names(learner: object) -> list[str]:
+    if isinstance(learner, dict):
+        learner = tuple(learner.values())
+    if isinstance(learner, tuple | list):
+        return [name for part in learner for name in _list_names(part)]
+    return [name] if (name := getattr(learner, "__name__", "")) else []

@@ -14,6 +14,7 @@ because the machines differ.
 """
 
 import asyncio
+import inspect
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -119,7 +120,10 @@ class Service:
     def start(self) -> None:
         """Create the configuration client and run its `follow` in the background."""
         self.client = self.fleet.client_factory(self.disk, self.fleet.clock)
-        self.task = asyncio.ensure_future(self.client.follow(self.connect))
+        following = self.client.follow(self.connect)
+        if not inspect.isawaitable(following):
+            raise TypeError(f"{type(self.client).__name__}.follow() must be an `async def`")
+        self.task = asyncio.ensure_future(following)
         self.task.add_done_callback(_retrieve_exception)
 
     async def stop(self) -> None:
@@ -184,6 +188,7 @@ class Fleet:
         self.kv: KeyValue
         self._began = cluster.now()
         self._partitioned_zone = ""
+        self._client_names: set[str] = set()
         self._entries: dict[int, KeyValue.Entry] = {}
         self.faults: dict[str, tuple[float, float]] = {}  # description -> (start, end) in seconds
         self._tasks: list[asyncio.Future[None]] = []
@@ -230,6 +235,7 @@ class Fleet:
 
         `tries` limits the attempts per server; -1 retries forever.
         """
+        self._client_names.add(name)
         servers = sorted(self.cluster.servers, key=lambda server: server.name != home)
         return await self.cluster.connect(
             name=name,
@@ -264,7 +270,8 @@ class Fleet:
         names = [
             server.name for server in self.cluster.servers if server.name == ZONE_SERVERS[zone]
         ]
-        names += [name for name in self.services if name[0] == zone]
+        # The cluster knows only the services whose client has called `connect`.
+        names += [name for name in self.services if name[0] == zone and name in self._client_names]
         await self.cluster.partition(names)
 
     @contextmanager
