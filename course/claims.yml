@@ -23,7 +23,7 @@
 
 - claim: A put is replicated with Raft, so data stays available and consistent when some servers go down.
   outcome: True if the bucket has at least three replicas and a majority of them is up.
-  cells: [04 cell-16, 05 cell-13, 16 cell-17]
+  cells: [04 cell-16, 05 cell-13, 14 lose-disk, 14 recover, 16 cell-17]
 
 - claim: The store keeps small pieces of configuration, state or metadata, without a database to set up.
   outcome: True if each piece fits in one message, and fields that must change together are stored as one value.

@@ -188,6 +188,7 @@ LESSONS = {
     "11": Lesson(_predictions("11", "full", "old", "stale", "net", "interest", "lower")),
     "12": Lesson((*_predictions("12", "unknown", "quiet", "shrink"), _STEPS)),
     "13": Lesson(_predictions("13", "expiry", "late", "pause", "fence")),
+    "14": Lesson(_predictions("14", "behind", "empty", "join", "order", "lost")),
     "15": Lesson(_predictions("15", "all", "half", "alone", "purge")),
     "16": Lesson(_predictions("16", "defaults", "failover", "batch")),
     "playground": Lesson(

@@ -31,7 +31,7 @@ def test_each_lesson_runs_to_its_end(lesson, record_property):
     "numbers",
     [
         "00 or 01 or 02 or 03 or 08",
-        "09 or 04 or 05",
+        "09 or 04 or 05 or 14",
         "06 or 07 or 10",
         "11 or 12 or 16 or build",
         "13",

@@ -1,0 +1,125 @@
+"""Helpers for lesson 14, and the mapping of measurements to prediction options."""
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from itertools import pairwise
+
+from msgspec.structs import replace
+from nats.errors import Error as NatsError
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster, Cluster
+from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.lab.group_diagrams import group_logs
+from kvcore.lab.predictions import ExpectedOutcome
+from kvcore.viz.serverlogs import ServerLog
+
+BUCKET = "orders"
+_PUT_INTERVAL_SECONDS = 0.1
+_OUTAGE_SECONDS = 1.5  # longer than a failover
+
+
+async def create_orders(cluster: BaseCluster) -> KeyValue:
+    """Create the bucket with three replicas, led by n1, and return a client's handle on n1."""
+    js = (await cluster.connect(server="n1")).jetstream(timeout=10)
+    kv = await js.create_key_value(bucket=BUCKET, replicas=3)
+    await cluster.move_leader(BUCKET, "n1")
+    await asyncio.sleep(0.5)  # let the followers catch up
+    return kv
+
+
+def retained_logs(cluster: SimulatedCluster) -> list[ServerLog]:
+    """Return the bucket's logs without compacted entries, which `group_logs` includes.
+
+    A running server that has no replica gets an empty log.
+    """
+    views = {view.server: view for view in cluster.views(BUCKET)}
+    logs = []
+    for log in group_logs(cluster, BUCKET):
+        view = views.get(log.name)
+        if view is None:
+            logs.append(ServerLog(log.name))
+        elif log.down:
+            logs.append(log)
+        else:
+            first = view.log[0].index if view.log else view.last_index + 1
+            # A view omits entry 1, the initial members, even before any compaction.
+            kept = tuple(entry for entry in log.entries if entry.index >= first or first == 2)
+            logs.append(replace(log, entries=kept, truncated=()))
+    return logs
+
+
+def describe_members(cluster: SimulatedCluster, group: str) -> str:
+    """Return the voters and learners in the longest log of a bucket, or of "_meta_"."""
+    view = max(cluster.views(group), key=lambda view: view.last_index)
+    return f"voters {' '.join(view.voters)}, learners {' '.join(view.learners) or 'none'}"
+
+
+async def keep_writing(cluster: BaseCluster, ack_times: list[float]) -> None:
+    """Put ten times a second through n1 until canceled, and append each ack's time in seconds."""
+    began = cluster.time()
+    js = (await cluster.connect(server="n1")).jetstream(timeout=2 * _PUT_INTERVAL_SECONDS)
+    kv = await js.key_value(BUCKET)
+    while True:
+        with suppress(NatsError):
+            await kv.put("latest", b"order")
+            ack_times.append(cluster.time() - began)
+        await asyncio.sleep(_PUT_INTERVAL_SECONDS)
+
+
+def count_outages(ack_times: Sequence[float]) -> int:
+    """Count the gaps between acks that last longer than a failover."""
+    return sum(later - earlier > _OUTAGE_SECONDS for earlier, later in pairwise(ack_times))
+
+
+def open_containers(*, enabled: bool) -> BaseCluster | None:
+    """Start three servers in Docker, or print why this is skipped and return None."""
+    if not enabled:
+        print("Skipped: this cell needs Docker. If you have it, set enabled=True.")
+        return None
+    from kvcore.cluster.docker_engine import NoEngineError
+
+    try:
+        return Cluster.docker(3)
+    except NoEngineError as error:
+        print(f"Skipped. {error}")
+        return None
+
+
+def _classify_catch_up(message_types: Collection[str]) -> str:
+    return "a copy of the bucket" if "InstallSnapshot" in message_types else "the 60 entries"
+
+
+def _classify_election(leader: str) -> str:
+    return f"yes, {leader}" if leader else "no"
+
+
+def _classify_new_server(replicas: Collection[str]) -> str:
+    if "n4" not in replicas:
+        return "nothing"
+    return "a fourth replica" if len(replicas) == 4 else "the replica of another server"
+
+
+def _classify_orders(outages: Mapping[str, int]) -> str:
+    safe = [order for order, count in outages.items() if not count]
+    if len(safe) == len(outages):
+        return "all three"
+    if len(safe) == 2:
+        return "both that begin with add"
+    return f"only {safe[0]}" if safe else "none"
+
+
+def _classify_loss(lost: Collection[str], acked: Collection[str]) -> str:
+    if not lost:
+        return "none: they were committed"
+    return f"all {len(acked)}" if len(lost) == len(acked) else f"the last {len(lost)}"
+
+
+OUTCOMES = {
+    "14.behind": ExpectedOutcome("a copy of the bucket", _classify_catch_up),
+    "14.empty": ExpectedOutcome("no", _classify_election),
+    "14.join": ExpectedOutcome("nothing", _classify_new_server),
+    "14.order": ExpectedOutcome("only add, remove, wipe", _classify_orders),
+    "14.lost": ExpectedOutcome("the last 10", _classify_loss),
+}
