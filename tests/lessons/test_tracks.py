@@ -7,7 +7,7 @@ import pytest
 from kvcore.lessons import COURSE, START_PAGE, find_lesson, number
 from tests.lessons.test_instructor import minutes
 from tests.lessons.test_navigation import list_links, read_prose
-from tests.lessons.test_structure import ROOT, exercise_ids, read
+from tests.lessons.test_structure import ROOT, cells, exercise_ids, read
 
 (TRACKS_CELL,) = [cell for cell in read(COURSE / START_PAGE).cells if cell.id == "tracks"]
 TRACKS = dict(section.split("\n", 1) for section in TRACKS_CELL.source.split("\n### ")[1:])
@@ -72,3 +72,23 @@ def test_lesson_has_its_essential_parts_and_names_them(lesson):
     assert {lesson + letter for letter in exercises.split(", ")} <= set(exercise_ids(path))
     summary = rf"\({duration} minutes\): experiments {experiments}; exercises? {exercises}\."
     assert re.search(summary, read(path).cells[0].source)
+
+
+@pytest.mark.parametrize("lesson", ESSENTIALS)
+def test_lesson_marks_exactly_the_parts_that_the_essentials_skip(lesson):
+    experiments, exercises, _ = ESSENTIALS[lesson]
+    parts = re.findall(
+        r"^(?:## Experiment |### \(|### \d\d)(\w+)(.*\n\n.*)",
+        read_prose(find_lesson(lesson)),
+        re.MULTILINE,
+    )
+    marks = ("(optional)\n", "*Not in the essentials track.*")
+    unmarked = [name for name, start in parts if not any(mark in start for mark in marks)]
+    assert ", ".join(unmarked) == f"{experiments}, {exercises}"
+
+
+@pytest.mark.parametrize("lesson", ESSENTIALS)
+def test_each_section_starts_its_own_cell(lesson):
+    """Otherwise, skipping a section also skips the conclusion of the previous one."""
+    markdown = cells(find_lesson(lesson), "markdown")
+    assert [cell.id for cell in markdown if "\n## " in cell.source] == []

@@ -11,7 +11,7 @@ check = questionnaire(
     names=("after_crash",),
     hints=(
         "Where was each item when n1 crashed: on its disk, in its memory, or in flight?",
-        "Review what get returned after each restart in experiment 4. Then look at the counters in the status reply in 00a: when did they start counting?",
+        "Review what get returned after each restart in experiment 4. Then consider the connection and the counters: does either outlive the server's process?",
         "The disk survives a crash, but memory and connections don't. In experiment 4, two puts raised the same error: compare their outcomes.",
     ),
     questions={
@@ -42,7 +42,7 @@ check = questionnaire(
         "confuses_with_later_put": "That happened to the put sent one second after the crash. What about the put sent immediately?",
         "confuses_with_immediate_put": "That happened to the put sent immediately after the crash. What about the put sent one second later?",
         "overlooks_reconnect": 'The same `nc` still worked afterward. What does nc.stats["reconnects"] tell you?',
-        "expects_counters_to_survive": "Look at total_connections in the status reply in 00a. How many times had `nc` connected to n1 by then?",
+        "expects_counters_to_survive": "n1 counts its connections in a variable that it never writes to disk. What is its value in the new process?",
     },
     takeaway="A crash loses memory and connections but not the disk. After a timeout, the outcome is unknown.",
     compare="You can derive each answer from where the item was at the time of the crash.",

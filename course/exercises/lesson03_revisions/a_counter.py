@@ -49,7 +49,7 @@ SLEEP_SECONDS = 0.05  # How long the scheduler waits for a client that is backin
     hints=(
         "Another client may write between your read and your write. How would you detect that?",
         "Use compare-and-set: call `update` with the revision you read. If it is rejected, both your value and your revision are stale.",
-        "Loop up to 30 times: get the entry, call update with value + 1 and last=entry.revision, and return value + 1. On KeyWrongLastSequenceError, retry. After the last attempt, re-raise it.",
+        "Loop up to 30 times: get the entry, call update with value + 1 and last=entry.revision, and return value + 1. On KeyWrongLastSequenceError, retry. After the last attempt, re-raise it. Don't catch TimeoutError.",
     ),
     wrong={
         "unconditional_put": "A put is unconditional: it overwrites any value. Which method takes the revision you read?",

@@ -37,7 +37,7 @@ _WAIT_SECONDS = 5.0
     names=("leader_of",),
     seeds=2,
     hints=(
-        "A bucket is a stream. What does the request from the warm-up return besides message counts?",
+        "A bucket is a stream. What does a request for the stream's information return besides message counts?",
         "The STREAM.INFO reply for KV_<bucket> has a `cluster` object with a `leader` field. Send the request on every call. If the reply is an error, return None.",
         "reply = json.loads((await nc.request('$JS.API.STREAM.INFO.KV_' + bucket, timeout=2)).data); return reply.get('cluster', {}).get('leader') or None; and on nats.errors.Error return None.",
     ),
