@@ -17,8 +17,9 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from importlib.metadata import PackageNotFoundError, version
-from pathlib import Path
 from typing import Literal, NamedTuple, TextIO
+
+from kvcore.executables import find_executables
 
 OLDEST_PYTHON = (3, 11)
 SYNCS_COUNT = 10
@@ -108,9 +109,8 @@ def _check_ports() -> Iterator[Finding]:
 
 
 def _check_programs() -> Iterator[Finding]:
-    search_path = os.pathsep.join((os.environ.get("PATH", ""), str(Path.home() / "go" / "bin")))
     for names, description, consequence in PROGRAMS:
-        path = next(filter(None, (shutil.which(name, path=search_path) for name in names)), None)
+        path = next((path for name in names for path in find_executables(name)), None)
         if path:
             yield Finding("PASS", names[0], path)
         else:

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kvcore.cluster import programs
+from kvcore import executables
 
 ROOT = Path(__file__).resolve().parents[2]
 BASE = "python:3.12-slim"
@@ -189,7 +189,7 @@ def _find_nats_binary() -> str | None:
     if not sys.platform.startswith("linux"):
         return None
     candidates = sorted(
-        programs.find_executables("nats-server"), key=lambda path: len(_list_libraries(path))
+        executables.find_executables("nats-server"), key=lambda path: len(_list_libraries(path))
     )
     return next((path for path in candidates if _is_elf(path)), None)
 

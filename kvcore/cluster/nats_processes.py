@@ -14,7 +14,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 from typing import Any
 
-from kvcore.cluster import programs
+from kvcore import executables
 from kvcore.cluster.processes import LocalCluster
 from kvcore.cluster.server_process import ServerProcess
 from kvcore.sim.errors import NoTracebackError
@@ -47,7 +47,7 @@ class NatsProcessCluster(LocalCluster):
     ) -> None:
         if servers < 1:
             raise ValueError("a cluster needs at least one server")
-        program = next(programs.find_executables("nats-server"), None)
+        program = next(executables.find_executables("nats-server"), None)
         if program is None:
             raise NoNatsServer(
                 "There is no nats-server on PATH, in ~/go/bin or in .tools/bin. Install it: "

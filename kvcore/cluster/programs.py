@@ -1,8 +1,7 @@
-"""Helpers for starting local servers: executables, environment, free ports and probes."""
+"""Helpers for starting local servers: environment, free ports and probes."""
 
 import json
 import os
-import shutil
 import socket
 import time
 from collections.abc import Iterator
@@ -16,17 +15,6 @@ _CONNECT = b'CONNECT {"verbose":false,"headers":true,"no_responders":true,"proto
 _PORTS = range(12_000, 32_000)  # below the kernel's ephemeral port range
 
 _allocated_ports: dict[int, None] = {}  # never reused: a killed server needs its port back
-
-
-def find_executables(name: str) -> Iterator[str]:
-    """Yield the paths of an installed program, in order of preference.
-
-    Go's bin directory is searched too, because it is often missing from a notebook's PATH.
-    """
-    for directory in (None, str(Path.home() / "go" / "bin"), str(_ROOT / ".tools" / "bin")):
-        path = shutil.which(name, path=directory)
-        if path is not None:
-            yield path
 
 
 def environment(**overrides: str) -> dict[str, str]:

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from kvcore import executables
 from kvcore.cluster import programs
 
 TIMEOUT_SECONDS = 60.0
@@ -81,7 +82,7 @@ def _run(command: str, url: str, errors: int) -> subprocess.CompletedProcess[byt
 def official_cli() -> str | None:
     """Return the path of the official `nats` CLI, or None if it is not installed."""
     return next(
-        (path for path in programs.find_executables("nats") if not path.startswith(sys.prefix)),
+        (path for path in executables.find_executables("nats") if not path.startswith(sys.prefix)),
         None,
     )
 

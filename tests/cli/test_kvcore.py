@@ -74,6 +74,15 @@ def test_doctor_warns_about_port_in_use(monkeypatch):
     assert "next free port" in found["port 8888"].text
 
 
+def test_doctor_finds_the_programs_that_lessons_use(monkeypatch, tmp_path):
+    program = tmp_path / "nats-server"
+    program.touch(mode=0o755)
+    monkeypatch.setattr("kvcore.executables._TOOLS", tmp_path)
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert Finding("PASS", "nats-server", str(program)) in doctor._check_programs()
+
+
 def test_doctor_reports_missing_package(monkeypatch):
     monkeypatch.setattr(doctor, "REQUIRED", ("no-such-package",))
     found = next(iter(doctor._check_packages()))

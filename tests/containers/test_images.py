@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.cluster import images, programs
+from kvcore import executables
+from kvcore.cluster import images
 from tests.support.require import program, require
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="images are made on Linux")
@@ -26,7 +27,7 @@ def test_prefers_statically_linked_nats_server(
     require("go")
     static = program("nats-server")
     dynamic = shutil.copy(Path(sys.executable).resolve(), tmp_path / "nats-server")
-    monkeypatch.setattr(programs, "find_executables", lambda _name: iter([str(dynamic), static]))
+    monkeypatch.setattr(executables, "find_executables", lambda _name: iter([str(dynamic), static]))
     if images._list_libraries(static):
         pytest.skip("the nats-server of this machine is dynamic itself")
     assert images._find_nats_binary() == static
@@ -35,5 +36,5 @@ def test_prefers_statically_linked_nats_server(
 def test_ignores_script_named_nats_server(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     script = tmp_path / "nats-server"
     script.write_text("#!/bin/sh\n")
-    monkeypatch.setattr(programs, "find_executables", lambda _name: iter([str(script)]))
+    monkeypatch.setattr(executables, "find_executables", lambda _name: iter([str(script)]))
     assert images._find_nats_binary() is None

@@ -12,7 +12,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from kvcore.cluster import Cluster, NotSupportedError, programs
+from kvcore import executables
+from kvcore.cluster import Cluster, NotSupportedError
 from kvcore.cluster.nats_processes import NoNatsServer
 from kvcore.cluster.remote import run_and_close
 from tests.support.require import require
@@ -182,7 +183,7 @@ def test_nats_backend_starts_local_servers_unless_url_is_set(monkeypatch):
 
 
 def test_missing_nats_server_gives_install_instructions(monkeypatch):
-    monkeypatch.setattr(programs, "find_executables", lambda _name: iter(()))
+    monkeypatch.setattr(executables, "find_executables", lambda _name: iter(()))
     with pytest.raises(NoNatsServer, match=r"go install .*nats-server.*Cluster\.processes\(3\)"):
         Cluster.nats_processes(3)
 
