@@ -43,6 +43,28 @@ def test_accepts_background_renewal_and_conditional_release():
     assert result, result.text
 
 
+async def elect_with_timeout_block(kv, name, job):
+    loop = asyncio.get_running_loop()
+    while True:
+        with suppress(nats.errors.Error, TimeoutError):
+            async with asyncio.timeout(election_tests.TTL_SECONDS) as lease:
+                revision = await kv.create("leader", name.encode())
+                job.start(revision)
+                while True:
+                    await asyncio.sleep(1)
+                    sent_at = loop.time()
+                    with suppress(nats.errors.TimeoutError):
+                        revision = await kv.update("leader", name.encode(), last=revision)
+                        lease.reschedule(sent_at + election_tests.TTL_SECONDS)
+        job.stop()
+        await asyncio.sleep(1)
+
+
+def test_accepts_a_full_ttl_counted_from_the_request():
+    result = grade("13b", (OPTIONS, elect_with_timeout_block), timeout_factor=TIMEOUT_FACTOR)
+    assert result, result.text
+
+
 def test_random_faults_are_shrunk_and_drawn(monkeypatch):
     monkeypatch.setattr(election_tests, "TARGETED_TESTS", ())
     answers = (OPTIONS, b_elector.elect_ignores_timeout)

@@ -46,8 +46,10 @@ WRONG_LAST_SEQUENCE = 10071
     wrong={
         "check_then_put": "Both clients saw a free lock, and both wrote. Which method checks and writes atomically?",
         "overwrites_owner": "The lock has two owners. What does your write do if the key already exists?",
+        "wrong_key": "acquire returned a token, but the key `lock` does not exist. Which key did you write?",
+        "trusts_owner_name": "Two tasks, or a process and its replacement, can have the same name. Do both hold the lock now?",
         "releases_rival_lock": "You released a lock that another client held. How can release tell whether you still hold it?",
-        "check_then_delete": "You held the lock when you checked, but it expired and changed owner before your delete arrived. How can you compare and delete atomically?",
+        "check_then_delete": "You held the lock when release began, but it expired and changed owner before your delete arrived. How can you compare and delete atomically?",
         "ignores_expiry": "The lock had expired, and release still returned True. How can release find out?",
         "acquire_blocks": "acquire must return a token or None without blocking. Where does yours wait?",
         "free_lock_not_acquired": "The lock was free, but acquire failed. What does the key hold after a release, and after it expires?",
@@ -119,6 +121,10 @@ class _LockScenario:
         await asyncio.sleep(seconds)
         self.lines.append(f"{seconds:g} s pass")
 
+    async def is_held(self, kv: KeyValue) -> bool:
+        """Return whether the learner's `acquire` refuses the lock to a third client."""
+        return not _is_token(await call_answer(self.acquire_, kv, self.lock, "eve", seconds=60))
+
     def reject(self, required: str, hint: str) -> Verdict:
         recent_steps = "; ".join(self.lines[-3:])
         return not_yet(recent_steps, required, seed=self.seed, hint=hint, trace=tuple(self.lines))
@@ -138,12 +144,17 @@ async def _run_scenarios(
     kv = {holder: await js.create_key_value(bucket="locks", ttl=TTL_SECONDS)}
     kv[rival] = await nc[rival].jetstream().key_value("locks")
     learner = (acquire, release)
-    locks = (f"{word}-{rng.randrange(10, 99)}" for word in ("door", "gate", "deploy", "late"))
+    words = ("door", "gate", "deploy", "backup", "late", "build")
+    locks = (f"{word}-{rng.randrange(10, 99)}" for word in words)
     verdict = (
-        await _check_release(_LockScenario(learner, next(locks), seed), kv, holder, rival)
+        await _check_acquire(_LockScenario(learner, next(locks), seed), kv, holder, rival)
+        or await _check_release(_LockScenario(learner, next(locks), seed), kv, holder, rival)
         or await _check_expiry(_LockScenario(learner, next(locks), seed), kv, holder, rival)
         or await _check_delayed_release(
-            _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[holder]
+            _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[holder], write=1
+        )
+        or await _check_delayed_release(
+            _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[holder], write=2
         )
         or await _check_expiry_during_acquire(
             _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[rival]
@@ -152,31 +163,42 @@ async def _run_scenarios(
     return verdict or await _check_concurrent_acquire(cluster, learner, seed)
 
 
-async def _check_release(
+async def _check_acquire(
     scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str
 ) -> Verdict | None:
     loop = asyncio.get_running_loop()
     token = await scenario.acquire(kv[holder], holder)
     if not _is_token(token):
         return scenario.reject("a token: the lock is free", "free_lock_not_acquired")
+    if await _read_value(kv[holder], scenario.lock) is None:
+        return scenario.reject(f"a write to the key {scenario.lock!r}", "wrong_key")
     start = loop.time()
     early_token = await scenario.acquire(kv[rival], rival)
     if loop.time() - start > MAX_ACQUIRE_SECONDS:
         return scenario.reject("None, without blocking", "acquire_blocks")
     if _is_token(early_token):
         return scenario.reject(f"None: {holder} holds the lock", "overwrites_owner")
+    if _is_token(await scenario.acquire(kv[rival], holder)):
+        return scenario.reject("None: the lock is already held", "trusts_owner_name")
+    return None
+
+
+async def _check_release(
+    scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str
+) -> Verdict | None:
+    token = await scenario.acquire(kv[holder], holder)
     released = await scenario.release(kv[holder], token, holder)
     if released is not True:
         return scenario.reject("True: the caller still held the lock", "denies_valid_release")
     rival_token = await scenario.acquire(kv[rival], rival)
     if not _is_token(rival_token):
-        is_locked = await _is_locked(kv[rival], scenario.lock)
+        is_locked = bool(await _read_value(kv[rival], scenario.lock))
         return scenario.reject(
             "a token: the lock was released",
             "release_keeps_lock" if is_locked else "free_lock_not_acquired",
         )
-    if await scenario.release(kv[holder], token, holder) is not False or not await _is_locked(
-        kv[rival], scenario.lock
+    if await scenario.release(kv[holder], token, holder) is not False or not await scenario.is_held(
+        kv[rival]
     ):
         return scenario.reject(f"False, and {rival} keeps the lock", "releases_rival_lock")
     if await scenario.release(kv[rival], rival_token, rival) is not True:
@@ -196,8 +218,8 @@ async def _check_expiry(
     new_token = await scenario.acquire(kv[holder], holder)
     if not _is_token(new_token):
         return scenario.reject("a token: the lock is free", "free_lock_not_acquired")
-    if await scenario.release(kv[holder], token, holder) is not False or not await _is_locked(
-        kv[holder], scenario.lock
+    if await scenario.release(kv[holder], token, holder) is not False or not await scenario.is_held(
+        kv[holder]
     ):
         return scenario.reject(
             "False: that token has expired, and the new lease must remain", "token_not_unique"
@@ -207,30 +229,43 @@ async def _check_expiry(
     if not _is_token(rival_token):
         return scenario.reject("a token: the lock has expired", "free_lock_not_acquired")
     released = await scenario.release(kv[holder], new_token, holder)
-    if released is not False or not await _is_locked(kv[rival], scenario.lock):
+    if released is not False or not await scenario.is_held(kv[rival]):
         return scenario.reject(f"False, and {rival} keeps the lock", "releases_rival_lock")
     return None
 
 
 async def _check_delayed_release(
-    scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str, owner: Client
+    scenario: _LockScenario,
+    kv: dict[str, KeyValue],
+    holder: str,
+    rival: str,
+    owner: Client,
+    *,
+    write: int,
 ) -> Verdict | None:
-    """Delay the owner's release until the lock has expired and another client holds it."""
+    """Delay a release's first or second `write` until another client holds the expired lock."""
     token = await scenario.acquire(kv[holder], holder)
     await scenario.wait(TTL_SECONDS - 1)
     recorder = ExchangeRecorder({holder: owner})
     with RequestGate(owner) as gate:
         call = asyncio.ensure_future(scenario.release(kv[holder], token, holder))
-        await advance_to_write(call, gate)
+        for _ in range(write - 1):
+            if await advance_to_write(call, gate):
+                gate.deliver_next()
+        if not await advance_to_write(call, gate) and write > 1:
+            return None
         scenario.lines.append(f"{holder} begins to release")
-        await scenario.wait(2)
+        await scenario.wait(2 if write == 1 else TTL_SECONDS + 1)  # a write restarts the TTL
         rival_token = await scenario.acquire(kv[rival], rival)
-    released = await call
+    await asyncio.wait([call])
+    await asyncio.sleep(0.1)  # the write arrives even if the client has stopped waiting
     scenario.lines += [describe(exchange).text for exchange in recorder.exchanges]
     if not _is_token(rival_token):
         return scenario.reject("a token: the lock has expired", "free_lock_not_acquired")
-    if released is not False or not await _is_locked(kv[rival], scenario.lock):
-        scenario.lines.append(f"release returned {released}; {rival} had the lock")
+    has_timed_out = isinstance(call.exception(), TimeoutError)
+    released = "a timeout" if has_timed_out else call.result()
+    if (write == 1 and released is not False) or not await scenario.is_held(kv[rival]):
+        scenario.lines.append(f"release ended with {released}; {rival} had the lock")
         return scenario.reject(f"False, and {rival} keeps the lock", "check_then_delete")
     return None
 
@@ -252,7 +287,7 @@ async def _check_expiry_during_acquire(
     except KeyNotFoundError:
         scenario.lines.append("the lock has expired, and acquire raises KeyNotFoundError")
         return scenario.reject("a token or None", "expires_during_acquire")
-    if _is_token(token) and not await _is_locked(kv[rival], scenario.lock):
+    if _is_token(token) and not await scenario.is_held(kv[rival]):
         return scenario.reject(f"None: {rival} never wrote the key", "expires_during_acquire")
     return None
 
@@ -292,11 +327,11 @@ async def _check_concurrent_acquire(
     return orders.count
 
 
-async def _is_locked(kv: KeyValue, lock: str) -> bool:
+async def _read_value(kv: KeyValue, lock: str) -> bytes | None:
     try:
-        return bool((await kv.get(lock)).value)
+        return (await kv.get(lock)).value or b""
     except KeyNotFoundError:
-        return False
+        return None
 
 
 # Solutions, which `reveal` prints.
@@ -392,6 +427,28 @@ async def release_check_then_delete(kv, lock, token):
     except KeyNotFoundError:
         return False
     return entry.revision == token and await kv.delete(lock)
+
+
+@wrong_answer(hint="check_then_delete", part="release")
+async def release_renews_then_purges(kv, lock, token):
+    try:
+        await kv.update(lock, b"releasing", last=token)
+    except KeyWrongLastSequenceError:
+        return False
+    return await kv.purge(lock)
+
+
+@wrong_answer(hint="wrong_key", part="acquire")
+async def acquire_uses_fixed_key(kv, lock, owner):
+    return await acquire_create_and_delete(kv, "lock", owner)
+
+
+@wrong_answer(hint="trusts_owner_name", part="acquire")
+async def acquire_recognizes_own_name(kv, lock, owner):
+    with contextlib.suppress(KeyNotFoundError):
+        entry = await kv.get(lock)
+        return entry.revision if entry.value == owner.encode() else None
+    return await acquire_create_and_delete(kv, lock, owner)
 
 
 @wrong_answer(hint="acquire_blocks", part="acquire")

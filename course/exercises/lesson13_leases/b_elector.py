@@ -50,14 +50,15 @@ REQUIREMENTS = {
         "too_few_replicas": "One server is down, and the bucket accepts no writes. How many replicas leave a majority after one failure?",
         "never_leads": "The key was free, but no process called job.start. Does your create succeed, or does an except clause hide an error?",
         "never_sleeps": "Your loop sends its next request immediately. Does every path through it sleep, including the one after an error?",
-        "leads_without_lease": "A process started the job although none of its writes was stored. Which reply proves that you hold the lease?",
+        "leads_without_lease": "A process started the job although its last write was not acknowledged. A read doesn't show how much of a lease is left. Which reply proves that you hold it?",
         "unconditional_acquire": "A standby overwrote a valid lease. Which method writes only if the key does not exist?",
         "unconditional_renewal": "A former leader's renewal overwrote its successor's lease. Which revision must still be the latest when you renew?",
         "unconditional_release": "A former leader deleted its successor's lease. After a failed renewal, whose key is it, and do you need to delete it at all?",
         "lease_lapses": "The lease ran out although nothing failed. How often do you renew it, compared with the TTL?",
+        "stops_while_holding": "Every renewal succeeded, but the job stopped. A leader keeps its first token for as long as it holds the lease. What calls job.stop() between two renewals?",
         "renews_with_old_revision": "The leader's own write was rejected. A renewal is an update that expects the latest revision, and each one creates a new revision. Which revision does yours expect?",
         "ignores_rejection": "A renewal was rejected, so the lease is gone, but the job kept running. Where do you call job.stop()?",
-        "ignores_timeout": "No renewal was acknowledged, and the job outlived the lease. A timeout doesn't extend a lease. By when must you stop, and can your sleep and a timeout together take longer?",
+        "ignores_timeout": "No renewal was acknowledged, and the job outlived the lease. A lease runs from the last stored write, even if its ack was slow. By when must you stop, and can that ack, your sleep and a timeout together take longer?",
         "waits_for_delete_marker": "Your standby waits for a watcher to report the key's removal. What did the watcher in experiment 1 receive when the lease expired?",
         "stops_asking": "The lease has expired, but your standby no longer tries to acquire it, or tries too rarely. For how long does the answer 'taken' stay true?",
         "retries_lost_lease": "Your process keeps sending writes, but never becomes leader. After a lease is lost, which request can acquire a new one?",
@@ -277,6 +278,22 @@ async def elect_adopts_existing_key(kv, name, job):
     await _elect(kv, job, acquire=create_or_read)
 
 
+@wrong_answer(hint="leads_without_lease", part="run_elector")
+async def elect_resumes_after_reading_own_name(kv, name, job):
+    async def create_or_recognize(kv):
+        with suppress(KeyWrongLastSequenceError):
+            return await kv.create("leader", name.encode())
+        entry = await kv.get("leader")
+        if entry.value != name.encode():
+            raise KeyWrongLastSequenceError
+        return entry.revision
+
+    def renew(kv, revision):
+        return kv.update("leader", name.encode(), last=revision)
+
+    await _elect(kv, job, acquire=create_or_recognize, renew=renew, period=3)
+
+
 @wrong_answer(hint="unconditional_acquire", part="run_elector")
 async def elect_acquires_with_put(kv, name, job):
     await _elect(kv, job, acquire=lambda kv: kv.put("leader", b"held"))
@@ -295,6 +312,16 @@ async def elect_renews_latest_revision(kv, name, job):
     await _elect(kv, job, renew=read_and_renew)
 
 
+@wrong_answer(hint="unconditional_renewal", part="run_elector")
+async def elect_checks_then_puts(kv, name, job):
+    async def check_and_put(kv, revision):
+        if (await kv.get("leader")).revision != revision:
+            raise KeyWrongLastSequenceError
+        return await kv.put("leader", b"held")
+
+    await _elect(kv, job, renew=check_and_put)
+
+
 @wrong_answer(hint="unconditional_release", part="run_elector")
 async def elect_deletes_after_failure(kv, name, job):
     async def renew_or_clean_up(kv, revision):
@@ -310,6 +337,17 @@ async def elect_deletes_after_failure(kv, name, job):
 @wrong_answer(hint="lease_lapses", part="run_elector")
 async def elect_renews_too_late(kv, name, job):
     await _elect(kv, job, period=6.5)
+
+
+@wrong_answer(hint="stops_while_holding", part="run_elector")
+async def elect_restarts_job_with_each_revision(kv, name, job):
+    async def renew_and_restart(kv, revision):
+        revision = await _renew(kv, revision)
+        job.stop()
+        job.start(revision)
+        return revision
+
+    await _elect(kv, job, renew=renew_and_restart)
 
 
 @wrong_answer(hint="renews_with_old_revision", part="run_elector")
@@ -340,6 +378,18 @@ async def elect_ignores_timeout(kv, name, job):
 @wrong_answer(hint="ignores_timeout", part="run_elector")
 async def elect_leaves_no_time_for_timeout(kv, name, job):
     await _elect(kv, job, period=5.5)
+
+
+@wrong_answer(hint="ignores_timeout", part="run_elector")
+async def elect_counts_ttl_from_ack(kv, name, job):
+    async def renew_with_three_attempts(kv, revision):
+        for _ in range(2):
+            with suppress(TimeoutError):
+                return await _renew(kv, revision)
+            await asyncio.sleep(1)
+        return await _renew(kv, revision)
+
+    await _elect(kv, job, renew=renew_with_three_attempts, period=1)
 
 
 @wrong_answer(hint="retries_lost_lease", part="run_elector")

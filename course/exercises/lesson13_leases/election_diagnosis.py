@@ -28,7 +28,7 @@ class _Write(FrozenStruct):
     process: str
     op: str
     outcome: str
-    time: float  # seconds since the cluster started
+    time: float  # of its arrival, or else of its sending; seconds since the cluster started
 
 
 def diagnose(error: ElectionError, run: ScenarioResult, bucket_options: Mapping[str, Any]) -> str:
@@ -48,7 +48,7 @@ def diagnose(error: ElectionError, run: ScenarioResult, bucket_options: Mapping[
             return "memory_bucket"
     if isinstance(error, TokenError):
         return "token_not_monotonic"
-    writes = list(_list_writes(run))
+    writes = sorted(_list_writes(run), key=lambda write: write.time)
     if isinstance(error, NoLeaderError):
         return _diagnose_no_leader(run, writes)
     return _find_overwrite(run, writes) or _diagnose_renewals(error, run, writes)
@@ -59,7 +59,7 @@ def _list_writes(run: ScenarioResult) -> Iterator[_Write]:
         request = parse_request(exchange.subject, exchange.headers, exchange.payload)
         if request and request.op != "get":
             outcome = describe(exchange).outcome
-            seconds = (exchange.sent - SIMULATION_START_NS) / SECOND_NS
+            seconds = ((exchange.arrived or exchange.sent) - SIMULATION_START_NS) / SECOND_NS
             yield _Write(exchange.client, request.op, outcome, seconds)
 
 
@@ -89,12 +89,26 @@ def _find_overwrite(run: ScenarioResult, writes: Sequence[_Write]) -> str:
     return ""
 
 
+def _has_started_without_ack(run: ScenarioResult, writes: Sequence[_Write]) -> bool:
+    for start in (entry for entry in run.timeline if entry.text.startswith(STARTED)):
+        earlier = [w for w in writes if w.process == start.source and w.time <= start.time]
+        if not earlier or earlier[-1].outcome != "ok":
+            return True
+    return False
+
+
+def _is_renewed_in_time(run: ScenarioResult, own: Sequence[_Write]) -> bool:
+    times = [*(write.time for write in own), run.seconds]
+    return all(later - earlier < TTL_SECONDS for earlier, later in pairwise(times))
+
+
 def _diagnose_renewals(error: ElectionError, run: ScenarioResult, writes: Sequence[_Write]) -> str:
-    leaders = {entry.source for entry in run.timeline if entry.text.startswith(STARTED)}
-    if leaders - {write.process for write in writes if write.outcome == "ok"}:
+    if _has_started_without_ack(run, writes):
         return "leads_without_lease"
     own = [write for write in writes if write.process == error.process]
     if not any(entry.kind == "fault" for entry in run.timeline):
+        if all(write.outcome == "ok" for write in own) and _is_renewed_in_time(run, own):
+            return "stops_while_holding"
         is_rejected_in_time = any(
             (last.outcome, write.outcome) == ("ok", "failed")
             and write.time - last.time < TTL_SECONDS

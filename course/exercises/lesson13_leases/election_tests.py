@@ -15,7 +15,9 @@ from nats.aio.client import Client
 from nats.js import JetStreamContext
 from nats.js.kv import KeyValue
 
+from course.exercises.lesson03_revisions.interleavings import advance_to_write
 from course.exercises.lesson13_leases.job import Job, Tenure
+from kvcore.sim.request_gate import RequestGate, get_transport
 from kvcore.testing import ApplicationProcess, Scenario
 
 BUCKET = "leases"
@@ -25,6 +27,8 @@ FAILOVER_SECONDS = 10
 RECOVERY_SECONDS = 30  # a Raft election, reconnects, and the expiry of a lease that has no holder
 MAX_REQUESTS_PER_SECOND = 10
 _MAX_BURST = 30  # requests
+_SLOW_ACK_SECONDS = 0.8 * TIMEOUT_SECONDS
+_STORE_SECONDS = 0.01  # from a write's arrival until its TTL starts
 
 
 class ElectionError(AssertionError):
@@ -97,6 +101,10 @@ class Election:
             name = tenure.process.name
             raise LostLeadershipError(f"{name} stopped leading, although no fault hit it", name)
 
+    def get_client(self, process: ApplicationProcess) -> Client:
+        """Return the connection of a process that has started its elector."""
+        return self._clients[process.name][0]
+
     async def read_revision(self) -> int:
         """Return the bucket's latest revision."""
         return int((await self.js.stream_info(f"KV_{BUCKET}")).state.last_seq)
@@ -168,6 +176,13 @@ async def _open_bucket(nc: Client) -> KeyValue:
         await asyncio.sleep(1)
 
 
+async def _delay_replies(client: Client, seconds: float) -> None:
+    replies = get_transport(client).into
+    replies.hold(held=True)
+    await asyncio.sleep(seconds)
+    replies.hold(held=False)
+
+
 async def kill_leader(election: Election, first: Tenure) -> None:
     """The leader keeps its lease while it is healthy, and is replaced when it dies."""
     await election.expect_stable(first, 2 * TTL_SECONDS + 1)
@@ -191,13 +206,18 @@ async def pause_leader(election: Election, first: Tenure) -> None:
 async def partition_leader(election: Election, first: Tenure) -> None:
     """A leader that can't reach the servers stops before its lease expires."""
     await asyncio.sleep(TTL_SECONDS)
-    # Start just after a renewal, so that the lease ends one TTL from now.
-    revision = await election.read_revision()
-    while await election.read_revision() == revision and first in election.job.running:
-        await asyncio.sleep(0.1)
-    await asyncio.sleep(0.01)  # for the renewal's ack
-    first.process.partition()
-    await asyncio.sleep(TTL_SECONDS)
+    client = election.get_client(first.process)
+    with RequestGate(client) as gate:
+        has_renewal = await advance_to_write(asyncio.create_task(asyncio.sleep(TTL_SECONDS)), gate)
+        lease = asyncio.create_task(asyncio.sleep(TTL_SECONDS + _STORE_SECONDS))
+        if has_renewal:
+            # The lease runs from the write, so a late ack leaves less than one TTL.
+            gate.deliver_next()
+            await _delay_replies(client, _SLOW_ACK_SECONDS)
+            # Reads still succeed, so a write that relies on one arrives when it is stale.
+            await advance_to_write(lease, gate)
+        first.process.partition()
+    await lease
     name = first.process.name
     if first in election.job.running:
         raise TwoLeadersError(
@@ -218,10 +238,12 @@ async def crash_server(election: Election, _first: Tenure) -> None:
 
 async def restart_everything(election: Election, first: Tenure) -> None:
     """Tokens keep increasing across restarts of the leader and of all servers."""
+    await asyncio.sleep(1)  # the sleeps make each step visible in the diagram
     first.process.restart()
     await election.expect_leader(f"{first.process.name} restarted")
     simulation = election.sim.simulation
     for action in (simulation.crash, simulation.restart):
+        await asyncio.sleep(1)
         for server in simulation.hosts:
             action(server)
     await asyncio.sleep(TTL_SECONDS)
