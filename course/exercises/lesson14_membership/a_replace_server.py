@@ -1,7 +1,8 @@
 """14a: run the learner's replacement procedure while the new server is slow to catch up.
 
 Each seed runs three cases. Faults start when the procedure removes the old server, so they hit the
-copy however long the procedure took to get there.
+copy however long the procedure took to get there. A stall lasts until the procedure has seen it, so
+no fixed delay is long enough.
 """
 
 import asyncio
@@ -25,7 +26,8 @@ from kvcore.sim.views import META
 SLOW_COPY = "the copy stalls"
 OUTAGE = "two servers reboot during the copy"
 DEAD = "the old server is already dead"
-_LIMIT_SECONDS = 60.0
+_LIMIT_SECONDS = 120.0
+_LONG_STALL_SECONDS = 70.0  # outlasts a loop that gives up after a minute
 _QUERY_SECONDS = 0.25  # bounds the cost of a loop that polls without sleeping
 _LINK_SECONDS = 0.1
 _REBOOT_SECONDS = 5.0
@@ -42,9 +44,9 @@ _REBOOT_SECONDS = 5.0
     ),
     wrong={
         "removes_first": "With two voters, the meta group tolerates no failure. Which step can come first?",
-        "wipes_too_early": "The old server still had one of only three replicas. How do you know that the new one has caught up? Is it in the list at all?",
+        "wipes_too_early": "The old server still had one of only three replicas. A copy can take any amount of time. How do you know that the new server has caught up? Is it in the list at all?",
         "returns_too_early": "The operator will now start on the next server. How many replicas does the bucket have?",
-        "never_finishes": "What are you waiting for? A replica moves only after its server is removed, and a dead server never becomes current.",
+        "never_finishes": "What are you waiting for? A replica moves only after its server is removed, and a dead server never becomes current. Only `replicas` tells you that the copy is done.",
         "stops_at_error": "If it can't reach the bucket's leader, `replicas` raises an error. Does that mean that the replacement has failed?",
         "keeps_old_server": "The old server must end up removed from the cluster and wiped.",
     },
@@ -72,7 +74,8 @@ class _FaultyCluster(SimulatedCluster):
         self.is_wiped = False
         self.query_error: Exception | None = None
         self.mistake: Verdict | None = None
-        self._stall_seconds = rng.uniform(12, 20)
+        self._stall_seconds = _LONG_STALL_SECONDS if seed % 2 else rng.uniform(12, 20)
+        self._queried = asyncio.Event()
         self._new: list[str] = []
         self._steps: list[str] = []
         self._faults: asyncio.Task[None] | None = None
@@ -108,6 +111,8 @@ class _FaultyCluster(SimulatedCluster):
         except (NatsError, RuntimeError) as error:
             self.query_error = error
             raise
+        finally:
+            self._queried.set()
 
     def has_new_voter(self) -> bool:
         """Return whether a server that the procedure added votes in the bucket's group."""
@@ -146,6 +151,8 @@ class _FaultyCluster(SimulatedCluster):
         elif self.case == SLOW_COPY and self._new:
             await self.partition(self._new)
             await asyncio.sleep(self._stall_seconds)
+            self._queried.clear()
+            await self._queried.wait()
             await self.heal()
 
 
@@ -248,7 +255,16 @@ async def replace_wipes_first(cluster, old, bucket):
 async def replace_sleeps(cluster, old, bucket):
     await cluster.add_server()
     await cluster.remove_server(old)
-    await asyncio.sleep(10)
+    await asyncio.sleep(90)
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="wipes_too_early")
+async def replace_wipes_after_timeout(cluster, old, bucket):
+    new = await cluster.add_server()
+    await cluster.remove_server(old)
+    with suppress(TimeoutError):
+        await asyncio.wait_for(_wait_until_current(cluster, bucket, new), 60)
     await cluster.replace_disk(old)
 
 

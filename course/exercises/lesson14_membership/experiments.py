@@ -88,6 +88,8 @@ def open_containers(*, enabled: bool) -> BaseCluster | None:
 
 
 def _classify_catch_up(message_types: Collection[str]) -> str:
+    if not message_types:
+        return "nothing"
     return "a copy of the bucket" if "InstallSnapshot" in message_types else "the 60 entries"
 
 
