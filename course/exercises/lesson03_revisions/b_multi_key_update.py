@@ -7,8 +7,12 @@ Each run has its own cluster, so that a failing run's revisions start at 1.
 
 import asyncio
 import hashlib
+import inspect
+import itertools
 import json
+import re
 import uuid
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeAlias
@@ -57,6 +61,8 @@ MAX_REQUESTS = 40  # per run; the solutions need 6
         "overwrites_in_place": "You overwrote a part of the page that readers can see. Where can the new parts go without touching the old ones?",
         "pointer_first": "The pointer named a part that did not exist yet. Which write must come last?",
         "deletes_old_parts": "You deleted a part that a reader still needed. Can a writer know that no reader is following the old pointer?",
+        "deletes_shared_part": "A rejected save deleted its parts, but the current page has the same contents, and so the same keys. Who else may be using a key that is named after its content?",
+        "local_counter": "Your keys are numbered by a Python variable. Each writer is a separate program with its own copy of it. Which keys do two writers choose for their first save?",
         "rereads_pointer": "The pointer changed between two of your reads. How many times does load_page need to read it?",
         "blocked_by_crashed_save": "A crashed save left a key behind, and the next save needed the same key. How can every attempt get its own keys?",
         "part_names_collide": "Two saves chose the same key for different contents, so the loser overwrote the winner's part. What makes a name unique without coordination?",
@@ -202,6 +208,16 @@ class _Site:
             hint = "mishandles_rejection" if is_rejected else "unconditional_pointer"
             raise self.fail(story, "False from the save whose revision is stale", hint)
 
+    def find_key_counters(self) -> set[tuple[str, int]]:
+        """Return the name and value of each variable that the visible keys are numbered after."""
+        numbers = [int(text) for key in self._visible_keys for text in re.findall(r"\d+", key)]
+        return {
+            (name, value)
+            for name, value in _read_counters(self._save_page).items()
+            # The variable may have advanced once per part since the keys were named.
+            if numbers and all(0 <= value - number <= len(OLD_PAGE) for number in numbers)
+        }
+
     def require_pointer_last(self) -> None:
         """Fail if A wrote a key that the reader needs after it wrote the pointer."""
         requests = self._list_requests()
@@ -231,6 +247,8 @@ class _Site:
         requests = self._list_requests()
         by_a, by_b = ([r for r in requests.get(name, []) if r.op != "get"] for name in NEW_PAGES)
         if isinstance(loaded, KeyNotFoundError):
+            if any(write.value is None for write in by_b) and not by_a:
+                return "deletes_shared_part"
             has_deleted = any(write.value is None for write in by_a + by_b)
             return "deletes_old_parts" if has_deleted else "pointer_first"
         keys_a, keys_b = ({write.key for write in writes} - {POINTER} for writes in (by_a, by_b))
@@ -246,6 +264,18 @@ def _describe_result(result: object) -> str:
     return type(result).__name__ if isinstance(result, Exception) else short_repr(result)
 
 
+def _read_counters(function: object) -> dict[str, int]:
+    """Return the integers and `itertools.count` objects that a function uses from outside."""
+    if not inspect.isfunction(function):
+        return {}
+    variables = inspect.getclosurevars(function)
+    return {
+        name: int(match[1])
+        for name, value in {**variables.globals, **variables.nonlocals}.items()
+        if isinstance(value, int | itertools.count) and (match := re.search(r"(\d+)", repr(value)))
+    }
+
+
 async def _run_scenario(cluster: BaseCluster, learner: Any, scenario: Scenario, seed: int) -> None:
     site = _Site(cluster, learner, seed)
     await site.open()
@@ -256,8 +286,16 @@ async def _run_scenario(cluster: BaseCluster, learner: Any, scenario: Scenario, 
 async def _check_sequential_saves(site: _Site) -> None:
     """Change one part at a time, and then return to contents that were saved before."""
     html, css = NEW_PAGES["A"]
-    for page in ((html, OLD_PAGE[1]), (html, css), OLD_PAGE):
+    pages = ((html, OLD_PAGE[1]), (html, css), OLD_PAGE)
+    counters: set[tuple[str, int]] = set()
+    for page in pages:
         await site.start_from(page)
+        counters |= site.find_key_counters()
+    # The writers share this process, so no race would expose a counter that real ones can't share.
+    for name, count in Counter(name for name, _ in counters).items():
+        if count == len(pages):
+            observed = f"the parts' keys are numbered by the variable {name}"
+            raise site.fail(observed, "keys that are unique across programs", "local_counter")
 
 
 async def _check_crashes(site: _Site) -> None:
@@ -305,10 +343,10 @@ async def _check_concurrent_writers(site: _Site, pick: Pick) -> None:
 
 
 async def _check_stale_saves(site: _Site) -> None:
-    """A rejected save must leave the page intact, even if the two pages share a part."""
+    """A rejected save must leave the page intact, even if the two pages share their parts."""
     stale_revision = site.revision
     (html, css), (other_html, other_css) = NEW_PAGES.values()
-    for page in ((html, other_css), (other_html, css)):
+    for page in ((html, other_css), (other_html, css), (html, css)):
         await site.start_from((html, css))
         result = await site.save("B", page, stale_revision)
         story = f"B saves {page} with a stale revision: {_describe_result(result)}"
@@ -466,6 +504,26 @@ async def save_then_delete_old_html(kv, html, css, revision):
     if is_saved and old_version:
         await kv.delete(f"html.{old_version}")
     return is_saved
+
+
+@wrong_answer(hint="deletes_shared_part", part="save_page")
+async def save_deletes_rejected_hash(kv, html, css, revision):
+    version = hashlib.sha256(html + css).hexdigest()
+    await _put_parts(kv, version, html, css)
+    is_saved = await _switch_pointer(kv, version, revision)
+    if not is_saved:
+        await kv.delete(f"html.{version}")
+    return is_saved
+
+
+_versions = itertools.count(1)
+
+
+@wrong_answer(hint="local_counter", part="save_page")
+async def save_named_after_counter(kv, html, css, revision):
+    version = str(next(_versions))
+    await _put_parts(kv, version, html, css)
+    return await _switch_pointer(kv, version, revision)
 
 
 @wrong_answer(hint="mishandles_rejection", part="save_page")
