@@ -7,6 +7,7 @@ A module that is first imported during a run also reaches the real function whil
 it is re-imported for every process. Otherwise, the run that loads it would differ from the rest.
 """
 
+import gc
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -44,6 +45,8 @@ class CallRouter(ExitStack):
         self.loop = loop
         self.substitutes: dict[tuple[object, str], Callable[..., Any]] = {}
         self._reimport = reimport
+        # They run at arbitrary moments. Hypothesis installs one that reads the clock.
+        self._gc_callbacks = [getattr(each, "__code__", None) for each in gc.callbacks]
         self._imports: dict[tuple[str, str], list[ValueBinding]] = {}
         for binding in _find_imported_names(extra):
             if _is_replaceable(value := binding.read()):
@@ -80,6 +83,8 @@ class CallRouter(ExitStack):
             if kind == "tool" or (_is_import(frame) and not is_in_packages(module, self._reimport)):
                 return []
             if kind == "application":
+                if frame.f_code in self._gc_callbacks:
+                    return []
                 frames.append(frame)
             frame = frame.f_back
         return frames

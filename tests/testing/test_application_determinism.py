@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import datetime as dt
+import gc
 import importlib
 import os
 import pickle
@@ -129,6 +130,20 @@ def test_library_imported_before_or_during_a_run_is_deterministic(install):
 
     assert run_application(main) == run_application(main)
     assert time.monotonic() <= shop.late.read()[0] <= time.monotonic()
+
+
+def test_garbage_collection_callback_does_not_advance_the_clock(request):
+    def time_collection(_phase, _info):  # as Hypothesis and profilers do
+        time.perf_counter()
+
+    async def main(collections):
+        for _ in range(collections):
+            gc.collect(0)
+        return time.monotonic()
+
+    gc.callbacks.append(time_collection)
+    request.addfinalizer(partial(gc.callbacks.remove, time_collection))
+    assert run_application(partial(main, 3)) == run_application(partial(main, 0))
 
 
 async def draw_values():
