@@ -38,8 +38,25 @@ def sampled(sampler: FrameSampler) -> Iterator[None]:
     has_signals = threading.current_thread() is threading.main_thread() and hasattr(
         signal, "setitimer"
     )
-    with _sample_on_signals(sampler) if has_signals else _sample_on_events(sampler):
+    sample = _sample_on_signals if has_signals else _sample_on_events
+    with _silence_lost_interrupts(), sample(sampler):
         yield
+
+
+@contextmanager
+def _silence_lost_interrupts() -> Iterator[None]:
+    """Don't report an interrupt that a finalizer or weakref callback swallows; it is repeated."""
+    previous = sys.unraisablehook
+
+    def report(event: "sys.UnraisableHookArgs") -> None:
+        if event.exc_type is not KeyboardInterrupt:
+            previous(event)
+
+    sys.unraisablehook = report
+    try:
+        yield
+    finally:
+        sys.unraisablehook = previous
 
 
 def interrupt(frame: FrameType | None) -> None:

@@ -314,3 +314,31 @@ def test_the_learners_files_are_found_through_wrappers_and_containers():
     for learner in (endless, wrapped, (spins, 3), {"f": endless}, type("C", (), {"m": endless})):
         assert sandbox.find_source_files(learner) == here
     assert sandbox.find_source_files({"a": 1}) == {}
+
+
+def test_interrupt_that_lands_in_a_finalizer_is_repeated_silently(monkeypatch):
+    class SlowFinalizer:
+        def __del__(self):
+            while True:
+                pass
+
+    def spin_after_finalizer():
+        SlowFinalizer()
+        while True:
+            pass
+
+    reported = []
+    monkeypatch.setattr("sys.unraisablehook", reported.append)
+    assert sandbox.run(spin_after_finalizer, spin_after_finalizer).kind == "loop"
+    assert reported == []
+
+
+def test_other_errors_in_finalizers_are_still_reported(monkeypatch):
+    class FailingFinalizer:
+        def __del__(self):
+            raise ValueError
+
+    reported = []
+    monkeypatch.setattr("sys.unraisablehook", lambda event: reported.append(event.exc_type))
+    sandbox.run(lambda: bool(FailingFinalizer()), FailingFinalizer)
+    assert reported == [ValueError]
