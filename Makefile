@@ -44,7 +44,7 @@ help:
 	@echo "make handout            build the lessons for a class, without outputs, in build/handout"
 	@echo "make grade LESSON=03    grade submissions/ into grades.csv (options: GRADE_ARGS=--help)"
 	@echo "make test               run the fast tests, 3-5 minutes (LESSON=05: one lesson)"
-	@echo "make test-all           run all but the soak tests, 35-50 minutes on two cores; uses"
+	@echo "make test-all           run all but the soak tests, 50-65 minutes on two cores; uses"
 	@echo "                        nats-server, Docker, Node and Chromium if available"
 	@echo "                        (PART=core, interop or lessons: a subset)"
 	@echo "make soak               run the soak tests, hours (SEEDS=200-1200: fault injection only)"
