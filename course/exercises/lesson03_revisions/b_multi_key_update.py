@@ -129,20 +129,22 @@ class _Site:
 
     async def start_from(self, page: Page) -> None:
         """Save and verify `page` with no other client running, and start a new recording."""
-        what = f"A saves {page} with revision {self.revision}"
+        situation = f"A saves {page} with revision {self.revision}"
         result = await self.save("A", page)
         if result is not True:
-            raise self.fail(f"{what}: {_describe_result(result)}", "True", "rejects_valid_save")
+            raise self.fail(
+                f"{situation}: {_describe_result(result)}", "True", "rejects_valid_save"
+            )
         stored = {request.value for request in self._list_requests().get("A", [])}
         if any(page[0] in value and page[1] in value for value in stored if value):
-            raise self.fail(f"{what} in one value", "one key per part", "single_value")
+            raise self.fail(f"{situation} in one value", "one key per part", "single_value")
         loaded = await self.load()
         keys = {request.key for request in self._list_requests().get(READER, [])}
         self.revision = await self.read_pointer_revision()
         if loaded != (*page, self.revision):
             required = f"both parts and the revision of {POINTER!r}: {(*page, self.revision)}"
             raise self.fail(
-                f"{what}; R loads {_describe_result(loaded)}", required, "wrong_load_result"
+                f"{situation}; R loads {_describe_result(loaded)}", required, "wrong_load_result"
             )
         self._visible_keys = keys - {POINTER}
         self._recorder.clear()
@@ -189,16 +191,18 @@ class _Site:
             gates[name].open()
         return run
 
-    def require_page(self, loaded: object, allowed: list[tuple[object, ...]], story: str) -> None:
+    def require_page(
+        self, loaded: object, allowed: list[tuple[object, ...]], situation: str
+    ) -> None:
         """Fail unless `loaded` is one of the allowed results of `load_page`."""
         if loaded not in allowed:
             raise self.fail(
-                f"{story}; R loads {_describe_result(loaded)}",
+                f"{situation}; R loads {_describe_result(loaded)}",
                 " or ".join(map(str, dict.fromkeys(allowed))),
                 self._diagnose_load(loaded),
             )
 
-    def require_false(self, result: object, story: str) -> None:
+    def require_false(self, result: object, situation: str) -> None:
         """Fail unless a save with a stale revision returned False."""
         if result is not False:
             is_rejected = any(
@@ -206,7 +210,7 @@ class _Site:
                 for exchange in self._recorder.exchanges
             )
             hint = "mishandles_rejection" if is_rejected else "unconditional_pointer"
-            raise self.fail(story, "False from the save whose revision is stale", hint)
+            raise self.fail(situation, "False from the save whose revision is stale", hint)
 
     def find_key_counters(self) -> set[tuple[str, int]]:
         """Return the name and value of each variable that the visible keys are numbered after."""
@@ -304,17 +308,17 @@ async def _check_crashes(site: _Site) -> None:
         run = await site.race({"A": site.save("A", NEW_PAGES["A"])}, min, crash_after=count)
         if not run.unfinished:
             return
-        story = f"A crashes after {count} of its requests"
+        situation = f"A crashes after {count} of its requests"
         revision = await site.read_pointer_revision()
         allowed: list[tuple[object, ...]] = [(*OLD_PAGE, revision), (*NEW_PAGES["A"], revision)]
-        site.require_page(await site.load(), allowed, story)
+        site.require_page(await site.load(), allowed, situation)
         result = await site.save("B", NEW_PAGES["B"], revision)
         if result is not True:
-            observed = f"{story}; B saves with the latest revision: {_describe_result(result)}"
+            observed = f"{situation}; B saves with the latest revision: {_describe_result(result)}"
             raise site.fail(observed, "True", "blocked_by_crashed_save")
         site.revision = await site.read_pointer_revision()
         site.require_page(
-            await site.load(), [(*NEW_PAGES["B"], site.revision)], f"{story}; B saves"
+            await site.load(), [(*NEW_PAGES["B"], site.revision)], f"{situation}; B saves"
         )
         await site.open()
         await site.start_from(OLD_PAGE)
@@ -331,15 +335,15 @@ async def _check_concurrent_reader(site: _Site, pick: Pick) -> None:
 
 async def _check_concurrent_writers(site: _Site, pick: Pick) -> None:
     run = await site.race({name: site.save(name, page) for name, page in NEW_PAGES.items()}, pick)
-    story = (
+    situation = (
         f"A and B save with the same revision, in the order {run.text}: {short_repr(run.values)}"
     )
     winner, loser = ("A", "B") if run.values["A"] is True else ("B", "A")
     if run.values[winner] is not True:
-        raise site.fail(story, "True from one of the saves", "rejects_valid_save")
-    site.require_false(run.values[loser], story)
+        raise site.fail(situation, "True from one of the saves", "rejects_valid_save")
+    site.require_false(run.values[loser], situation)
     expected = (*NEW_PAGES[winner], await site.read_pointer_revision())
-    site.require_page(await site.load(), [expected], story)
+    site.require_page(await site.load(), [expected], situation)
 
 
 async def _check_stale_saves(site: _Site) -> None:
@@ -349,9 +353,9 @@ async def _check_stale_saves(site: _Site) -> None:
     for page in ((html, other_css), (other_html, css), (html, css)):
         await site.start_from((html, css))
         result = await site.save("B", page, stale_revision)
-        story = f"B saves {page} with a stale revision: {_describe_result(result)}"
-        site.require_false(result, story)
-        site.require_page(await site.load(), [(html, css, site.revision)], story)
+        situation = f"B saves {page} with a stale revision: {_describe_result(result)}"
+        site.require_false(result, situation)
+        site.require_page(await site.load(), [(html, css, site.revision)], situation)
 
 
 async def _check_write_order(site: _Site) -> None:

@@ -1,4 +1,4 @@
-"""Draw who believed itself leader when, from the timeline of a simulated run."""
+"""Draw each process's periods as leader, from the timeline of a simulated run."""
 
 import math
 from collections.abc import Iterator, Sequence
