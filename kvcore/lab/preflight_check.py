@@ -34,7 +34,7 @@ def _show_test_button() -> None:
         )
         return
     print_message(
-        "LOOK  widgets          if no button appears below, use `make lab` or `kvcore lab`"
+        "LOOK  widgets          if no button appears below, restart with `make lab` or `kvcore lab`"
     )
     button = ipywidgets.Button(description="click to test", tooltip="send a click to Python")
 
