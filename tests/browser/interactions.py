@@ -190,7 +190,7 @@ LESSONS = {
     "13": Lesson(_predictions("13", "expiry", "late", "pause", "fence")),
     "14": Lesson(_predictions("14", "behind", "empty", "join", "order", "lost")),
     "15": Lesson(_predictions("15", "all", "half", "alone", "purge")),
-    "16": Lesson(_predictions("16", "defaults", "failover", "batch")),
+    "16": Lesson(_predictions("16", "defaults", "failover", "batch", "killed")),
     "playground": Lesson(
         (
             Rerun("Run Interact"),
