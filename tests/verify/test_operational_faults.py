@@ -19,7 +19,7 @@ from kvcore.node.streams.lifecycle import ReplicaLifecycle
 from kvcore.raft import election
 from kvcore.raft.member import Member
 from kvcore.sim.disk import SimulatedDisk
-from kvcore.sim.nemesis import OPERATIONAL_FAULTS
+from kvcore.sim.nemesis import read_faults
 from kvcore.sim.simulation import FACTORIES
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.memory import MemoryStorage
@@ -28,17 +28,29 @@ from tests.support.seeds import fault_run_seeds
 
 CRASHES = {"crash": 1}
 SEEDS = 20  # an injected bug must be detected within this many seeds
-WITHOUT_EDITS = replace(
-    OPERATIONAL_CONFIG, faults={k: n for k, n in OPERATIONAL_FAULTS.items() if k != "edit"}
-)
-REGRESSION_SEEDS = (
+REGRESSION_SCHEDULES = {  # by seed; explicit, because a new fault type changes what a seed draws
     # a read that its leader could not finish was answered "stream not found"
-    (229, WITHOUT_EDITS),
+    229: """
+        crash leader at 0.464 for 1.5 seed 76316339,
+        isolate leader at 1.647 for 1.433 seed 1508950415,
+        full-disk any at 1.857 for 0.924 seed 3508638461,
+        new-disk any at 2.474 for 1.471 seed 3765609553,
+        isolate leader at 3.004 for 0.604 seed 2519793224""",
     # a restarted server led, and took the time of old commands for the present one
-    (519, WITHOUT_EDITS),
+    519: """
+        step-down leader at 0.64 for 1.5 seed 2758634858,
+        crash any at 2.04 for 0.356 seed 2378663007,
+        pause any at 2.287 for 0.956 seed 3380166520,
+        power-cut any at 2.522 for 0.985 seed 4254535955,
+        clock leader at 3.187 for 0.645 seed 4037810053""",
     # a removed server left a group of two, and one of them lost its disk
-    (3306, OPERATIONAL_CONFIG),
-)
+    3306: """
+        isolate leader at 0.295 for 1.5 seed 1171827878,
+        crash leader at 1.863 for 1.369 seed 2893350673,
+        remove leader at 2.741 for 0.735 seed 1353740303,
+        new-disk any at 3.229 for 1.176 seed 909717954,
+        drift leader at 4.007 for 1.129 seed 2270369508""",
+}
 
 
 @pytest.mark.parametrize("seed", fault_run_seeds(1, slow=200))
@@ -48,9 +60,10 @@ def test_cluster_recovers_from_operational_faults(run_faults, seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seed", "config"), REGRESSION_SEEDS)
-def test_regression_seed_has_no_violation(run_faults, seed, config):
-    outcome = run_faults(seed, config)
+@pytest.mark.parametrize("seed", REGRESSION_SCHEDULES)
+def test_regression_schedule_has_no_violation(run_faults, seed):
+    faults = read_faults(REGRESSION_SCHEDULES[seed])
+    outcome = run_faults(seed, replace(OPERATIONAL_CONFIG, schedule=faults))
     assert outcome.violations == [], str(outcome)
 
 
