@@ -74,6 +74,7 @@ class HardState(FrozenStruct):
         is_recovering: The log was lost, and entries it may have acknowledged are still missing.
         promised: The (term, index) of the lost log's last entry. A recovering server votes only for
             logs at least that up-to-date, and not at all if this is None.
+        is_rejoining: The server is recovering, and may also have lost its term and vote (ADR 0014).
     """
 
     term: int = 0
@@ -81,6 +82,7 @@ class HardState(FrozenStruct):
     members: Members | None = None
     is_recovering: bool = False
     promised: tuple[int, int] | None = None
+    is_rejoining: bool = False
 
     def with_vote(self, term: int, voted_for: str) -> "HardState":
         """Return a copy with the given term and vote."""
@@ -95,7 +97,10 @@ class HardState(FrozenStruct):
         self, *, is_recovering: bool, promised: tuple[int, int] | None = None
     ) -> "HardState":
         """Return a copy marked as recovering from log loss, or as recovered."""
-        return replace(self, is_recovering=is_recovering, promised=promised)
+        is_rejoining = self.is_rejoining and is_recovering
+        return replace(
+            self, is_recovering=is_recovering, promised=promised, is_rejoining=is_rejoining
+        )
 
 
 class CodecError(ValueError):
@@ -108,7 +113,7 @@ _KINDS = {int(kind): kind for kind in EntryKind}
 _TERM = struct.Struct(">Q")
 _LENGTH = struct.Struct(">H")
 _END = b"\xff"  # terminates a name; this byte never occurs in UTF-8
-_RECOVERING, _HAS_MEMBERS, _HAS_PROMISED = 1, 2, 4  # flags of a hard state
+_RECOVERING, _HAS_MEMBERS, _HAS_PROMISED, _REJOINING = 1, 2, 4, 8  # flags of a hard state
 _PROMISED = struct.Struct(">QQ")
 
 
@@ -166,7 +171,7 @@ def encode_hard_state(hard: HardState) -> bytes:
     """Encode a hard state for storage, with its checksum."""
     body = _TERM.pack(hard.term) + hard.voted_for.encode()
     if hard.members is not None or hard.is_recovering:
-        flags = _RECOVERING * hard.is_recovering
+        flags = _RECOVERING * hard.is_recovering | _REJOINING * hard.is_rejoining
         flags |= _HAS_MEMBERS * (hard.members is not None)
         flags |= _HAS_PROMISED * (hard.promised is not None)
         promised = b"" if hard.promised is None else _PROMISED.pack(*hard.promised)
@@ -195,6 +200,7 @@ def decode_hard_state(data: bytes) -> HardState:
         members if flags & _HAS_MEMBERS else None,
         bool(flags & _RECOVERING),
         promised,
+        bool(flags & _REJOINING),
     )
 
 

@@ -7,6 +7,7 @@ resume from any of them in constant time.
     recover_state     restart an existing member from its disk
     bootstrap_state   start a new group whose members share the same first entry
     joining_state     join an existing group with an empty log
+    rejoining_state   the same, for a server that may have been a member before
 """
 
 from enum import Enum
@@ -233,3 +234,9 @@ def joining_state(server: str) -> State:
     no_members = Members()
     hard = HardState(0, "", no_members)
     return State(server, hard, no_members, log=Log(1, (), no_members), is_hard_written=False)
+
+
+def rejoining_state(server: str) -> State:
+    """Return the empty state of a server that may have forgotten its term, vote and log."""
+    state = joining_state(server)
+    return replace(state, hard=replace(state.hard, is_recovering=True, is_rejoining=True))

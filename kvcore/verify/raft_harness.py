@@ -34,6 +34,7 @@ from kvcore.raft.state import (
     bootstrap_state,
     joining_state,
     recover_state,
+    rejoining_state,
 )
 from kvcore.verify.harness_server import Addressed, DiskImage, HarnessServer
 from kvcore.verify.invariants import Invariants, InvariantViolated
@@ -121,6 +122,7 @@ class RaftHarness:
         self._invariants = Invariants() if check_invariants else None
         self._trace_messages = trace_messages
         self._blocked_links: set[tuple[str, str]] = set()
+        self._wiped_logs: list[tuple[str, tuple[Entry, ...]]] = []
         self._start_ids, self._read_ids = count(1), count(1)
         self._initial_members = Members(tuple(self.names))
         if peers:
@@ -176,11 +178,15 @@ class RaftHarness:
         """Raise `InvariantViolated` unless a majority has synced a server's last committed entry.
 
         This detects a premature commit at once, without waiting for a leader that lacks the entry.
-        It assumes fixed membership and logs that are neither compacted nor lost.
+        It assumes fixed membership and logs that only `wipe` erases.
         """
-        commit = self[name].commit
+        if not (commit := self[name].commit):
+            return
         entry = self.state(name).log.slice(commit - 1, commit)
-        count = sum(s.synced.log[commit - 1 : commit] == entry for s in self.servers.values())
+        logs = [(owner, server.synced.log) for owner, server in self.servers.items()]
+        count = len(
+            {owner for owner, log in logs + self._wiped_logs if log[commit - 1 : commit] == entry}
+        )
         if 2 * count <= len(self.names):
             evidence = (
                 f"{name} commits entry {commit}, stored on {count} of {len(self.names)} servers"
@@ -422,6 +428,13 @@ class RaftHarness:
             # The hardest case for a custom class: it must learn the commit index again.
             disk = replace(disk, machine=(), applied=1)
         self._start(recover_state(name, hard, disk.log, disk.applied, lose_log), disk)
+
+    def wipe(self, name: str) -> None:
+        """Restart a server with an empty disk. It forgets its log, its term and its vote."""
+        self._log(f"{name} restarts with an empty disk")
+        self._wiped_logs.append((name, self.servers[name].synced.log))
+        state = rejoining_state(name)
+        self._start(state, DiskImage(state.hard))
 
     def sync(self, name: str, batches: int | None = None) -> None:
         """Make a server's oldest `batches` of writes durable (default: all)."""

@@ -5,7 +5,8 @@
         print(failure)      # the harness calls that reproduce it, then the error
 
 Each step delivers a message, proposes a command, fires a timer or restarts a server. Messages are
-reordered, duplicated and lost, whereas the simulator's links preserve order, like TCP.
+reordered, duplicated and lost, whereas the simulator's links preserve order, like TCP. A walk
+can also wipe disks, which it does while two servers compete to lead.
 
 After every step, Raft's five safety properties must hold (`invariants.py`), and every committed
 entry must be durable on a majority. A walk does not check liveness.
@@ -17,6 +18,7 @@ from random import Random
 from typing import Literal, NamedTuple
 
 from kvcore.custom_code import CustomCodeError
+from kvcore.raft.state import Role
 from kvcore.structs import FrozenStruct
 from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import RaftHarness
@@ -26,6 +28,7 @@ _PHASE_STEPS = 25  # Each phase delays one server's messages, so that the logs d
 _RECENT_MESSAGES, _RECENT_RATE = 4, 0.8  # With uniform choices, few elections would finish.
 _LOSS_RATE = _DUPLICATION_RATE = 0.1
 _WEIGHTS = {"deliver": 75, "put": 10, "heartbeat": 8, "election": 5, "restart": 2}
+_WIPE_RATE = 0.05  # per step in which a leader has a rival
 
 
 class WalkFailure(FrozenStruct):
@@ -56,14 +59,19 @@ class _MessageId(NamedTuple):
 
 class _WalkStep(NamedTuple):
     number: int
-    action: Literal["deliver", "put", "time_out", "restart"]
+    action: Literal["deliver", "put", "time_out", "restart", "wipe"]
     server: str
     message: _MessageId | None = None
     duplicate: bool = False
 
 
 def random_walk(
-    make_group: Callable[[], RaftHarness], seed: int, *, steps: int = 400, elections: bool = True
+    make_group: Callable[[], RaftHarness],
+    seed: int,
+    *,
+    steps: int = 400,
+    elections: bool = True,
+    wipes: bool = False,
 ) -> WalkFailure | None:
     """Take random steps, and return a shrunk counterexample, or None if the group stays safe.
 
@@ -72,9 +80,11 @@ def random_walk(
         seed: Determines the steps.
         steps: The maximum length of the walk.
         elections: If false, only a leader's timer fires. Use this for a fixed leader.
+        wipes: If true, servers can lose their disks. Only kvcore's Raft recovers from that.
     """
-    walk = _Walk(make_group())
-    failure = walk.run(_choose_steps(walk, Random(f"{seed}/walk"), steps, elections))
+    walk, rng = _Walk(make_group()), Random(f"{seed}/walk")
+    chosen = _choose_steps(walk, rng, steps, elections)
+    failure = walk.run(_add_wipes(walk.group, rng, chosen) if wipes else chosen)
     return None if failure is None else _shrink(make_group, walk.taken, failure)
 
 
@@ -146,6 +156,18 @@ def _choose_steps(walk: _Walk, rng: Random, count: int, elections: bool) -> Iter
             yield _WalkStep(number, "put" if kind == "put" else "time_out", rng.choice(leaders))
         elif elections and kind != "put":
             yield _WalkStep(number, "time_out", rng.choice(names))
+
+
+def _add_wipes(group: RaftHarness, rng: Random, steps: Iterable[_WalkStep]) -> Iterator[_WalkStep]:
+    """Wipe a minority of the disks when a forgotten term or vote would matter most."""
+    for step in steps:
+        yield step
+        rivals = [name for name in group.names if group[name].role in (Role.LEADER, Role.CANDIDATE)]
+        if group.leaders and len(rivals) > 1 and rng.random() < _WIPE_RATE:
+            name = rng.choice([name for name in group.names if name not in rivals] or rivals)
+            wiped = {name, *(other for other in group.names if group[other].is_recovering)}
+            if 2 * len(wiped) < len(group.names):
+                yield _WalkStep(-step.number, "wipe", name)
 
 
 def _choose_delivery(walk: _Walk, rng: Random, number: int, delayed: str) -> Iterator[_WalkStep]:
