@@ -72,6 +72,7 @@ class Member:
         "max_timeout",
         "min_timeout",
         "needs_flush",
+        "nonce",
         "now",
         "outbox",
         "outbox_after_sync",
@@ -102,6 +103,7 @@ class Member:
         self.heartbeat_interval, self.min_timeout, self.max_timeout = timers
         self.rng = rng
         self.now = now
+        self.nonce = rng.randrange(1, 1 << 64) if state.hard.is_rejoining else 0
         self.append_bytes = limits.APPEND_BYTES
         self.uses_basic_elections = False  # disables pre-vote and leader stickiness
         self.timeout: Nanos = 0  # the randomized election timeout
@@ -226,9 +228,11 @@ class Member:
         )
 
     def count_active_voters(self, since: Nanos) -> int:
-        """Count the voters heard from after `since`, including this server."""
-        server, voters = self.state.server, self.state.members.voters
-        return sum(name == server or self._has_contact_since(name, since) for name in voters)
+        """Count this server and the voters heard from after `since`, except rejoining ones."""
+        state = self.state
+        rejoining = [progress.name for progress in state.progress if progress.nonce]
+        voters = (name for name in state.members.voters if name not in rejoining)
+        return sum(name == state.server or self._has_contact_since(name, since) for name in voters)
 
     def send(self, to: str, message: Message) -> None:
         """Queue a message that need not wait for an fsync."""

@@ -42,7 +42,7 @@ class AppendEntries(PackedStruct, tag=3):
     """A leader's request to append `entries` after `previous_index`; a heartbeat if empty.
 
     `is_recovered` tells a follower that lost its log that, with this message, it again has every
-    entry it may have acknowledged.
+    entry it may have acknowledged. It counts only if `nonce` is the follower's (see `AppendReply`).
     """
 
     sender: str
@@ -53,6 +53,7 @@ class AppendEntries(PackedStruct, tag=3):
     commit: Uint64 = 0
     round: Uint64 = 0
     is_recovered: bool = False
+    nonce: Uint64 = 0
 
 
 class AppendReply(PackedStruct, tag=4):
@@ -65,6 +66,7 @@ class AppendReply(PackedStruct, tag=4):
         conflict_term: The follower's term at `index`, or 0 if it has no such entry. Set on
             rejection, and on accepting a heartbeat without a log position.
         is_recovering: The follower lost its log and must not count toward a quorum.
+        nonce: Nonzero if it also lost its term and vote. It is random, and new after each restart.
     """
 
     sender: str
@@ -74,6 +76,7 @@ class AppendReply(PackedStruct, tag=4):
     conflict_term: Uint64 = 0
     round: Uint64 = 0
     is_recovering: bool = False
+    nonce: Uint64 = 0
 
 
 class InstallSnapshot(PackedStruct, tag=5):

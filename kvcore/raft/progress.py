@@ -57,6 +57,7 @@ class Progress(FrozenStruct):
     sent_round: int = 0  # the last ReadIndex round sent
     round: int = 0  # the last ReadIndex round acknowledged
     recover_to: int = -1  # after log loss, the index it must reach to count again; otherwise -1
+    nonce: int = 0  # while it rejoins without its term and vote, the nonce in its replies
     sending: SnapshotProgress = SnapshotProgress()
 
     @property
@@ -132,10 +133,16 @@ class Progress(FrozenStruct):
         assert index < self.match, "the index must be below the match index"
         return replace(self, match=index).probing(index + 1)
 
-    def after_log_loss(self, recover_to: int) -> "Progress":
+    def after_log_loss(self, recover_to: int, nonce: int) -> "Progress":
         """Return the progress after the follower reported losing its log."""
         assert recover_to >= 0, "the recovery index must not be negative"
         mode = Mode.SNAPSHOT if self.mode is Mode.SNAPSHOT else Mode.PROBE
         return replace(
-            self, match=0, mode=mode, is_waiting=False, in_flight=(), recover_to=recover_to
+            self,
+            match=0,
+            mode=mode,
+            is_waiting=False,
+            in_flight=(),
+            recover_to=recover_to,
+            nonce=nonce,
         )

@@ -11,12 +11,16 @@ before its own fsync. A majority commits an entry of the leader's term and all e
 
 `flush` sends each event-loop iteration's entries in batches of up to `limits.APPEND_BYTES`, with at
 most `limits.APPENDS_IN_FLIGHT_COUNT` unacknowledged per follower (`progress.py`).
+
+A follower that lost its log counts in no quorum until it has caught up. If it also lost its term
+and vote, it can't tell a deposed leader from the current one. The leader must then first commit a
+new entry without it (ADR 0014).
 """
 
 from msgspec.structs import replace
 
 from kvcore.raft import membership, reads, transfer
-from kvcore.raft.entry import Entry, Members
+from kvcore.raft.entry import Entry, EntryKind, Members
 from kvcore.raft.log import Log
 from kvcore.raft.member import Member, has_membership_change
 from kvcore.raft.messages import AppendEntries, AppendReply
@@ -73,6 +77,7 @@ def _replicate_to(
 def _build_append(
     state: State, progress: Progress, previous: int, entries: tuple[Entry, ...]
 ) -> AppendEntries:
+    is_confirmed = not progress.nonce or progress.recover_to <= state.commit
     return AppendEntries(
         sender=state.server,
         term=state.hard.term,
@@ -81,7 +86,8 @@ def _build_append(
         entries=entries,
         commit=state.commit,
         round=state.round,
-        is_recovered=0 <= progress.recover_to <= previous + len(entries),
+        is_recovered=is_confirmed and 0 <= progress.recover_to <= previous + len(entries),
+        nonce=progress.nonce,
     )
 
 
@@ -132,7 +138,7 @@ def on_append(member: Member, message: AppendEntries) -> None:
     keep = member.rules.append_entries(log, previous, term, entries)
     assert previous >= log.base, "the previous entry is trimmed"
     if keep is None:
-        member.send_after_sync(message.sender, _build_rejection(state, message))
+        member.send_after_sync(message.sender, _build_rejection(member, message))
         return
     last, base_term = message.previous_index + len(message.entries), 0
     if not last:  # no position given: report our base and its term for the leader to check
@@ -145,9 +151,8 @@ def on_append(member: Member, message: AppendEntries) -> None:
     commit = min(message.commit, last, member.state.log.last_index)
     if commit > member.state.commit:
         member.commit_to(commit)
-    if message.is_recovered and state.hard.is_recovering:
-        hard = member.state.hard.recovering(is_recovering=False)
-        member.state = replace(member.state, hard=hard, is_hard_written=False)
+    if message.is_recovered and state.hard.is_recovering and message.nonce == member.nonce:
+        _finish_recovery(member)
     reply = AppendReply(
         sender=state.server,
         term=message.term,
@@ -156,8 +161,14 @@ def on_append(member: Member, message: AppendEntries) -> None:
         conflict_term=base_term,
         round=message.round,
         is_recovering=member.state.hard.is_recovering,
+        nonce=member.nonce,
     )
     member.send_after_sync(message.sender, reply)
+
+
+def _finish_recovery(member: Member) -> None:
+    hard = member.state.hard.recovering(is_recovering=False)
+    member.state, member.nonce = replace(member.state, hard=hard, is_hard_written=False), 0
 
 
 def _find_prefix_conflict(log: Log, message: AppendEntries) -> int:
@@ -185,7 +196,7 @@ def _reset_diverged_log(member: Member, message: AppendEntries, conflict_index: 
     state = member.state
     assert conflict_index <= state.delivered, "unapplied entries only need truncation"
     discard_log(member, state.hard.members or state.members, truncate_from=conflict_index)
-    member.send_after_sync(message.sender, _build_rejection(member.state, message))
+    member.send_after_sync(message.sender, _build_rejection(member, message))
 
 
 def _accept_entries(member: Member, keep: int, entries: tuple[Entry, ...]) -> None:
@@ -252,9 +263,9 @@ def discard_log(
     member.wipe, member.chunk = True, None
 
 
-def _build_rejection(state: State, message: AppendEntries) -> AppendReply:
+def _build_rejection(member: Member, message: AppendEntries) -> AppendReply:
     """Build a rejection that reports the last index at which the logs may match."""
-    log = state.log
+    state, log = member.state, member.state.log
     index = log.last_possible_match(message.previous_index, message.previous_term)
     index = max(index, log.base)  # the trimmed prefix is committed
     assert index <= log.last_index, "the hint is past the end of the log"
@@ -266,6 +277,7 @@ def _build_rejection(state: State, message: AppendEntries) -> AppendReply:
         conflict_term=log.term(index),
         round=message.round,
         is_recovering=state.hard.is_recovering,
+        nonce=member.nonce,
     )
 
 
@@ -284,13 +296,7 @@ def on_append_reply(member: Member, reply: AppendReply) -> None:
     member.last_contact[reply.sender] = member.now
     if _skip_diverged_reply(member, progress, reply):
         return
-    before = progress
-    if reply.is_recovering:
-        # A delayed reply from before the log loss could acknowledge any entry sent so far.
-        if progress.recover_to < 0 or (not reply.is_success and reply.index < progress.match):
-            progress = progress.after_log_loss(member.state.log.last_index)
-    elif reply.is_success and 0 <= progress.recover_to <= reply.index:
-        progress = replace(progress, recover_to=-1)  # a lower ack could predate the loss
+    before, progress = progress, _track_recovery(member, progress, reply)
     if reply.is_success:
         progress = progress.acknowledged(reply.index)
     elif reply.index < progress.match and progress.mode is not Mode.SNAPSHOT:
@@ -312,6 +318,24 @@ def on_append_reply(member: Member, reply: AppendReply) -> None:
     if member.state.rounds:
         reads.release_confirmed_reads(member)
     transfer.maybe_send_timeout_now(member, progress)
+
+
+def _track_recovery(member: Member, progress: Progress, reply: AppendReply) -> Progress:
+    """Stop counting a follower that reports a lost log, or count it again once it has recovered."""
+    if not reply.is_recovering:
+        has_recovered = reply.is_success and 0 <= progress.recover_to <= reply.index
+        # A lower ack could predate the loss.
+        return replace(progress, recover_to=-1, nonce=0) if has_recovered else progress
+    if reply.nonce not in (0, progress.nonce):
+        # Committing this entry proves that no election from before the loss has won or can win.
+        state = member.state
+        member.proposed.append(Entry(state.last_index + 1, state.hard.term, EntryKind.NOOP, b""))
+        member.append_proposed()
+    is_new_loss = progress.recover_to < 0 or reply.nonce != progress.nonce
+    if is_new_loss or (not reply.is_success and reply.index < progress.match):
+        # A delayed reply from before the log loss could acknowledge any entry sent so far.
+        return progress.after_log_loss(member.state.last_index, reply.nonce)
+    return progress
 
 
 def _skip_diverged_reply(member: Member, progress: Progress, reply: AppendReply) -> bool:

@@ -4,6 +4,7 @@ Raft and the state machines share one ordered key-value store per engine. A key 
 letter, the group ID as eight big-endian bytes (so that keys sort numerically), and a suffix:
 
     F                       the store's cluster ID and member (`consensus/identity.py`)
+    G                       the highest group ID that an earlier, lost store may have held
     H gid                   hard state: term and vote (always on the durable engine)
     E gid index             a log entry
     S gid                   the state machine's own record, see below
@@ -29,6 +30,7 @@ _GID = Struct(">cQ")
 _NUMBERED = Struct(">cQQ")
 
 IDENTITY = b"F"
+MAX_LOST_GID = b"G"
 
 
 def hard_state(gid: int) -> bytes:
@@ -42,7 +44,7 @@ def hard_states() -> tuple[bytes, bytes]:
 
 
 def group(key: bytes) -> int:
-    """Return the group ID encoded in any key except `IDENTITY`."""
+    """Return the group ID encoded in any key that has one."""
     return int.from_bytes(key[1:9], "big")
 
 

@@ -76,11 +76,12 @@ def test_support_is_withdrawn_when_a_cluster_appears():
     assert next_step(new("d", "a", coordinator="a"), [member("b")]) == Support("")
 
 
-def test_wiped_initial_member_votes_only_if_none_has_seen_a_commit():
+def test_late_founder_votes_only_if_it_kept_its_disk_and_none_has_seen_a_commit():
     lagging = member("a", has_leader=False, founders=ABC)
-    assert next_step(new("c"), [lagging, new("b")]) == Bootstrap(ABC, "ours")
-    assert isinstance(next_step(new("c"), [lagging]), Wait)
-    assert next_step(new("c"), [lagging, member("b")]) == Join("ours")
+    assert next_step(new("c"), [lagging, new("b")], vote="a") == Bootstrap(ABC, "ours")
+    assert isinstance(next_step(new("c"), [lagging, new("b")]), Wait)
+    assert isinstance(next_step(new("c"), [lagging], vote="a"), Wait)
+    assert next_step(new("c"), [lagging, member("b")], vote="a") == Join("ours")
 
 
 @pytest.mark.parametrize(
@@ -109,14 +110,16 @@ def count_clusters(hellos, seed):
     rng = Random(seed)
     servers = {each.name: each for each in hellos}
     known = {name: {} for name in servers}
+    votes = dict.fromkeys(servers, "")
     links = {(sender, to): [servers[sender]] for sender, to in permutations(servers, 2)}
     while busy := [pair for pair, queue in links.items() if queue]:
         sender, to = rng.choice(busy)
         known[to][sender] = links[sender, to].pop(0)
         while (me := servers[to]).jetstream and not me.cluster_id:
-            match next_step(me, known[to].values()):
+            match next_step(me, known[to].values(), vote=votes[to]):
                 case Support(coordinator):
                     servers[to] = replace(me, coordinator=coordinator)
+                    votes[to] = coordinator or votes[to]
                 case Bootstrap(founders, cluster_id):
                     servers[to] = member(to, cluster_id or to, founders, founders=founders)
                 case Join(cluster_id):

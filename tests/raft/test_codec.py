@@ -150,11 +150,11 @@ def test_arbitrary_bytes_decode_as_members_or_are_rejected(data):
     u64,
     st.text(max_size=20),
     st.none() | st.builds(Members, names, names),
-    st.tuples(yes, st.none() | st.tuples(u64, u64)),
+    st.tuples(yes, st.none() | st.tuples(u64, u64), yes),
 )
 def test_hard_state_with_members_round_trips(term, voted_for, members, lost):
     hard = HardState(term, voted_for, members, *lost)
-    assume(hard.is_recovering or hard.promised is None)
+    assume(hard.is_recovering or (hard.promised is None and not hard.is_rejoining))
     assert decode_hard_state(encode_hard_state(hard)) == hard
 
 

@@ -3,21 +3,24 @@
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from course.examples.small_raft import SmallRaft
 from course.exercises.build5_raft import a_full_raft
 from kvcore.raft.kvcore_raft import KvcoreRaft
 from kvcore.raft.rules import Rules
+from kvcore.raft.state import joining_state
+from kvcore.verify import raft_harness
 from kvcore.verify.invariants import LEADER_COMPLETENESS
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.verify.random_walk import random_walk
 
 
-def find_failure(count, names="abc", **options):
+def find_failure(count, names="abc", *, first=0, wipes=False, **options):
     """Return the first failure in `count` walks and a new harness to replay it on, or None."""
-    for seed in range(count):
+    for seed in range(first, first + count):
         make_group = partial(RaftHarness, names, seed=seed, **options)
-        if failure := random_walk(make_group, seed):
+        if failure := random_walk(make_group, seed, wipes=wipes):
             return failure, make_group()
     return None
 
@@ -32,6 +35,28 @@ def find_failure(count, names="abc", **options):
 def test_correct_raft_is_safe(options, names, count):
     found = find_failure(count, names, **options)
     assert found is None, str(found[0])
+
+
+@pytest.mark.parametrize(
+    "count",
+    [pytest.param(100, marks=pytest.mark.slow), pytest.param(10_000, marks=pytest.mark.soak)],
+)
+@pytest.mark.parametrize("names", ["abc", "abcde"])
+def test_raft_is_safe_when_disks_are_wiped(names, count):
+    found = find_failure(count, names, wipes=True)
+    assert found is None, str(found[0])
+
+
+@pytest.mark.slow
+def test_finds_lost_write_if_any_leader_can_declare_a_wiped_server_recovered(monkeypatch):
+    def lose_only_the_log(name):
+        state = joining_state(name)
+        return replace(state, hard=state.hard.recovering(is_recovering=True))
+
+    monkeypatch.setattr(raft_harness, "rejoining_state", lose_only_the_log)
+    failure, _ = find_failure(1000, first=49, wipes=True)  # starting at 49 only saves time
+    assert failure.error.name == LEADER_COMPLETENESS
+    assert len(failure.script) <= 30
 
 
 @pytest.mark.slow

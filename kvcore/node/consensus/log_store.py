@@ -20,8 +20,6 @@ vote or a meta group entry, which are synced under every policy (`must_sync`).
 
 from collections.abc import Iterable, Mapping
 
-from msgspec.structs import replace
-
 from kvcore import limits
 from kvcore.jetstream.meta import FIRST_STREAM_GID
 from kvcore.jetstream.stream.config import StreamConfig
@@ -42,7 +40,14 @@ from kvcore.raft.entry import (
     encode_hard_state,
 )
 from kvcore.raft.log import Log
-from kvcore.raft.state import Ready, State, bootstrap_state, joining_state, recover_state
+from kvcore.raft.state import (
+    Ready,
+    State,
+    bootstrap_state,
+    joining_state,
+    recover_state,
+    rejoining_state,
+)
 from kvcore.storage import keys
 from kvcore.storage.base import StorageError
 from kvcore.storage.overlay import Overlay
@@ -97,8 +102,7 @@ def load_state(
     """
     stored = hard_records.get(keys.hard_state(gid))
     if stored is None and may_have_lost_state:
-        state = joining_state(server)
-        return replace(state, hard=state.hard.recovering(is_recovering=True))
+        return rejoining_state(server)
     if stored is None and founders is None:
         return joining_state(server)
     if stored is None and founders and founders != (server,):

@@ -25,7 +25,7 @@ from kvcore.raft.state import NotLeader, State, bootstrap_state, joining_state
 from kvcore.storage import keys
 from kvcore.storage.overlay import Overlay
 
-_MAX_GID = 1 << 64
+_MAX_GID = (1 << 64) - 1
 
 MetaGroup: TypeAlias = Group[MetaCommand, MetaOutcome]
 
@@ -60,8 +60,7 @@ class MetaLog:
         if not self.cluster_id:
             state = self._adopt_store(state)
         self.group = self._create_group(state)
-        has_lost_log = self.group.raft.is_recovering and not self.group.last_index
-        self.max_lost_gid = _MAX_GID if has_lost_log else 0
+        self.max_lost_gid = int.from_bytes(self._stores[FILE].get(keys.MAX_LOST_GID) or b"")
 
     def _load(self) -> tuple[State, Meta]:
         """Load the meta group's Raft state and state machine, or create them."""
@@ -119,7 +118,7 @@ class MetaLog:
         self.group = self._create_group(
             load_state(gid, name, durable, durable, may_have_lost_state=True)
         )
-        self.max_lost_gid = _MAX_GID
+        self._set_max_lost_gid(_MAX_GID)
         self.group.wake()
 
     def bootstrap(self, founders: tuple[str, ...], cluster_id: str) -> None:
@@ -150,4 +149,9 @@ class MetaLog:
     def check_recovered(self) -> None:
         """Set `max_lost_gid` once the log is recovered: later groups are new to this server."""
         if self.max_lost_gid == _MAX_GID and not self.group.raft.is_recovering:
-            self.max_lost_gid = FIRST_STREAM_GID + self.group.last_index
+            self._set_max_lost_gid(FIRST_STREAM_GID + self.group.last_index)
+
+    def _set_max_lost_gid(self, gid: int) -> None:
+        # It is stored because the server can crash before it has started those groups.
+        self.max_lost_gid = gid
+        self._stores[FILE].put(keys.MAX_LOST_GID, gid.to_bytes(8))

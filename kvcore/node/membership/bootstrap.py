@@ -74,7 +74,7 @@ def next_step(
     if any(server.cluster_id for server in servers.values()):
         if me.coordinator:
             return Support("")
-        step = _choose_cluster(me, servers, size)
+        step = _choose_cluster(me, servers, size, vote)
         if not isinstance(step, Join) or me.name in _list_members(step.cluster_id, servers):
             return step
     else:
@@ -148,10 +148,11 @@ def _choose_coordinator(me: Hello, servers: _Servers, size: int, vote: str) -> s
     return min(name for name, server in servers.items() if server.jetstream)
 
 
-def _choose_cluster(me: Hello, servers: _Servers, size: int) -> BootstrapStep:
+def _choose_cluster(me: Hello, servers: _Servers, size: int, vote: str) -> BootstrapStep:
     existing = [server for _, server in sorted(servers.items()) if server.cluster_id]
     for server in existing:
-        if me.name in server.founders and _has_no_commits(server, servers):
+        # A founder without its bootstrap vote has lost its disk, and perhaps a Raft vote too.
+        if vote and me.name in server.founders and _has_no_commits(server, servers):
             return Bootstrap(server.founders, server.cluster_id)
     # A former standalone server always has a leader, so it must not outrun the real cluster.
     candidates = [server for server in existing if not server.was_standalone]

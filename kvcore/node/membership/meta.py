@@ -115,18 +115,18 @@ class MetaReplica:
             current = self._meta.machine.streams.get(name)
             if current is None or current.gid != assignment.gid:
                 self._lifecycle.delete_stream(assignment)
-        self.recover_streams(self._meta.max_lost_gid)
+        self.recover_streams()
         for replica in self._replicas.list_leading():
             if replica.assignment.config != replica.stream.config:
                 replica.configure(replica.assignment)
 
-    def recover_streams(self, max_lost_gid: int = 0) -> None:
+    def recover_streams(self) -> None:
         """Start the replicas of all assigned streams; see `ReplicaLifecycle.recover`."""
         if not self.group.last_index:
             # An interrupted snapshot leaves no assignments. Keep all stream data until the next.
             return
         assignments = self._meta.machine.streams.values()
-        self._lifecycle.recover(assignments, self.group.applied, max_lost_gid)
+        self._lifecycle.recover(assignments, self.group.applied, self._meta.max_lost_gid)
         for assignment in assignments:
             self._apply_assignment(assignment)  # the stream may have moved to other servers
 

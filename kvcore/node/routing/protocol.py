@@ -26,7 +26,7 @@ from kvcore.raft.messages import IdleHeartbeat
 from kvcore.serialization import MsgpackCodec
 from kvcore.structs import FrozenStruct, PackedStruct, Uint64
 
-PROTOCOL = 4  # peers with any other version are rejected
+PROTOCOL = 5  # peers with any other version are rejected
 
 DISK_LEVELS = ("", "short", "full")
 

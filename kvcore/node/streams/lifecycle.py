@@ -112,13 +112,12 @@ class ReplicaLifecycle:
     ) -> StreamReplica:
         gid, name = assignment.gid, self._config.server_name
         engine = self._select_engine(assignment)
-        founders: tuple[str, ...] | None = assignment.founders
-        if assignment.peers and not assignment.is_founder(name):
-            founders = None
-        may_have_lost_state = may_predate_store and bool(assignment.peers)
+        # A server that is added to the group may have deleted an earlier replica, with its vote.
+        is_new_founder = assignment.is_founder(name) and not may_predate_store
+        may_have_lost_state = bool(assignment.peers) and not is_new_founder
         records, hard = self._stores[engine], get_hard_state_store(engine, self._stores)
         state = load_state(
-            gid, name, records, hard, founders, may_have_lost_state=may_have_lost_state
+            gid, name, records, hard, assignment.founders, may_have_lost_state=may_have_lost_state
         )
         should_campaign = (
             state.commit == 1 and state.delivered == 0 and assignment.peers[:1] == (name,)
