@@ -4,7 +4,7 @@ Only the leader knows which servers are online, so it records its choice in the 
 
 1. Existing replicas stay on servers that are still eligible.
 2. New replicas go to the eligible online servers with the fewest replicas, with ties broken by
-   name.
+   name. Joining servers come last: they may take a new replica for one that they have lost.
 
 A server is eligible if it is in the requested cluster and has all requested tags. When a stream
 scales down, offline replicas are dropped first and the leader's last, so the leader keeps serving.
@@ -34,6 +34,7 @@ class PlacementCandidate(FrozenStruct):
     tags: tuple[str, ...] = ()
     is_online: bool = True
     replica_count: int = 0
+    is_joining: bool = False
 
 
 class PlacementError(Exception):
@@ -73,7 +74,7 @@ def place_replicas(
     candidates = [
         server for server in eligible if server.name not in current_peers and server.is_online
     ]
-    candidates.sort(key=lambda server: (server.replica_count, server.name))
+    candidates.sort(key=lambda server: (server.is_joining, server.replica_count, server.name))
     chosen = (
         *retained,
         *(server.name for server in candidates[: config.num_replicas - len(retained)]),

@@ -75,7 +75,12 @@ class LocalClusterView:
             return PlacementCandidate(name, self.name, self._config.tags)
         hello = self._routes.hello(name)
         is_online = hello is not None and hello.jetstream and not hello.is_lame_duck
-        return PlacementCandidate(name, self.name, self._tags.get(name, ()), is_online)
+        followers = self._meta.group.raft.followers
+        is_joining = (hello is not None and hello.is_fresh) or any(
+            follower.name == name and follower.nonce for follower in followers
+        )
+        tags = self._tags.get(name, ())
+        return PlacementCandidate(name, self.name, tags, is_online, is_joining=is_joining)
 
     def meta_leader(self) -> str:
         """Return the meta leader's name, or "" if unknown."""
