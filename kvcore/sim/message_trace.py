@@ -80,6 +80,7 @@ class TraceRecords:
         self._count = self._history_count = 0  # including evicted records
         self.has_drift = False  # whether any server's clock has drifted
         self.on_event: Callable[[Trace], None] | None = None  # for state changes and partitions
+        self.watchers: list[Callable[[Trace], None]] = []  # for those and the details
 
     def append(self, record: Trace) -> None:
         """Add a record, timestamped in simulation time even if its server's clock drifts."""
@@ -99,6 +100,8 @@ class TraceRecords:
             record = replace(record, time=self._clock.now)
         self._history.append((self._count, record))
         self._history_count += 1
+        for watch in self.watchers:
+            watch(record)
 
     def _store(self, record: Trace | _PeerChunk) -> None:
         self._records.append(record)

@@ -40,16 +40,18 @@ These faults target an application process (`application.py`):
     app-partition  partitions the process from all servers
     app-reset      resets its connections
 
-Faults may overlap. `read_faults` parses their printed form:
+Faults may overlap. An aimed fault waits from its start time for an event (`triggers.py`), such as
+a process's second request. `read_faults` parses the printed form:
 
     isolate leader at 0.473 for 1.5 seed 21345
-    app-pause app2 at 3.5 for 12.0
+    app-pause app2 at 3.5 for 12.0 on request 2
 
 `workload.py` provides the clients, and `kvcore.verify` checks the outcome.
 """
 
 import asyncio
 import json
+import math
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -58,6 +60,7 @@ from random import Random
 from typing import Any, Literal, TypeAlias, cast, get_args
 
 import nats.errors
+from msgspec.structs import replace
 
 from kvcore.limits import MIB, SECOND_NS
 from kvcore.node.node import Node
@@ -65,6 +68,7 @@ from kvcore.sim.application import ApplicationProcess
 from kvcore.sim.disk import SimulatedDisk
 from kvcore.sim.host import HostState
 from kvcore.sim.simulation import Simulation
+from kvcore.sim.triggers import Trigger, wait_for_trigger
 from kvcore.sim.views import META, collect_group_names
 from kvcore.storage.base import StorageError
 from kvcore.structs import FrozenStruct
@@ -163,12 +167,22 @@ _PARTITIONS = ("isolate", "partition", "one-way-cut", "bridge", "ring")
 _GRACE_SECONDS = 30.0  # between SIGTERM and SIGKILL, as in Kubernetes
 _WARM_UP_SECONDS = 1.0  # lets an application connect and create its streams
 _DOWN_STATES = (HostState.CRASHED, HostState.POWERED_OFF)
+_CAUSES: Mapping[Trigger, tuple[FaultName, ...]] = {  # the faults that often lead to each event
+    "election": (*_STOPS_LEADER, "outage", "pause", "partition", "one-way-cut", "torn-crash"),
+    "snapshot": (*DATA_LOSS, *_REMOVALS, "edit"),
+    "membership": (*_REMOVALS, "edit"),
+}
+_AIMED_SHARE = 0.75
+_MAX_REQUEST_COUNT = 6
+_REQUEST_WAIT_SECONDS, _EVENT_WAIT_SECONDS = 10.0, 3.0  # an aimed fault then starts anyway
+_MAX_AIM_DELAY_SECONDS = 0.05
 
 
 class Fault(FrozenStruct):
     """A scheduled fault. Times are in seconds, and `seed` determines its random details.
 
     `process` names the target of an application fault. If it is empty, the seed selects one.
+    With a `trigger`, the fault waits from `at` until that event has happened `count` times.
     """
 
     at: float
@@ -177,15 +191,22 @@ class Fault(FrozenStruct):
     is_at_leader: bool
     seed: int
     process: str = ""
+    trigger: Trigger | None = None
+    count: int = 1
 
     def __str__(self) -> str:
         where = self.process or ("leader" if self.is_at_leader else "any")
         seed = "" if self.process and not self.seed else f" seed {self.seed}"
-        return f"{self.name} {where} at {self.at} for {self.duration}{seed}"
+        trigger = f" on {self.trigger} {self.count}" if self.trigger else ""
+        return f"{self.name} {where} at {self.at} for {self.duration}{seed}{trigger}"
 
 
 _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:e[-+]\d+)?)"
-_FAULT = re.compile(rf"([a-z-]+) ([\w.-]+) at {_NUMBER} for {_NUMBER}(?: seed (\d+))?")
+_TRIGGERS = "|".join(get_args(Trigger))
+_FAULT = re.compile(
+    rf"([a-z-]+) ([\w.-]+) at {_NUMBER} for {_NUMBER}(?: seed (\d+))?"
+    rf"(?: on ({_TRIGGERS}) ([1-9]\d*))?"
+)
 
 
 def read_faults(text: str) -> list[Fault]:
@@ -200,16 +221,16 @@ def read_faults(text: str) -> list[Fault]:
         name = next((name for name in _ALL_FAULTS if match and name == match[1]), None)
         process = match[2] if match and match[2] not in ("leader", "any") else ""
         if match is None or name is None or (process and name not in APP_FAULTS):
-            form = "NAME leader|any at SECONDS for SECONDS [seed NUMBER]"
+            form = f"NAME leader|any at SECONDS for SECONDS [seed NUMBER] [on {_TRIGGERS} NUMBER]"
             names = ", ".join(_ALL_FAULTS)
             raise ValueError(
                 f"{spec!r} is not a valid fault. Expected {form}, with a NAME from: {names}. "
                 "An application fault can name its process in place of leader|any."
             )
         is_at_leader = match[2] == "leader"
-        faults.append(
-            Fault(float(match[3]), name, float(match[4]), is_at_leader, int(match[5] or 0), process)
-        )
+        at, duration, seed = float(match[3]), float(match[4]), int(match[5] or 0)
+        trigger, count = cast("Trigger | None", match[6]), int(match[7] or 1)
+        faults.append(Fault(at, name, duration, is_at_leader, seed, process, trigger, count))
     return faults
 
 
@@ -301,12 +322,33 @@ def schedule_window(
     return sorted(scheduled, key=lambda fault: fault.at)
 
 
+def aim_faults(rng: Random, faults: Sequence[Fault]) -> list[Fault]:
+    """Give most faults of a schedule a random trigger.
+
+    A server fault can wait for an event that the previous fault causes, and then starts to wait
+    when that one does.
+    """
+    aimed: list[Fault] = []
+    for fault in faults:
+        cause = aimed[-1].name if aimed and fault.name not in APP_FAULTS else None
+        triggers: list[Trigger] = [event for event, names in _CAUSES.items() if cause in names]
+        trigger = rng.choice([*triggers, "request"])
+        if rng.random() >= _AIMED_SHARE:
+            aimed.append(fault)
+        elif trigger == "request":
+            aimed.append(replace(fault, trigger=trigger, count=rng.randint(1, _MAX_REQUEST_COUNT)))
+        else:
+            aimed.append(replace(fault, trigger=trigger, at=aimed[-1].at))
+    return aimed
+
+
 class Nemesis:
     """A fault injector that runs a schedule, mostly against the leader of `group`.
 
     If `group` is empty, each fault picks one of the streams that exist when it starts.
     `stray_disks` are the disks of another cluster by server name, for stray-store faults.
-    `processes` are the targets of application faults.
+    `processes` are the targets of application faults. An aimed fault stops waiting for its trigger
+    in time to be undone by `end`, in seconds.
 
     Raises:
         ValueError: An application fault has no process to target.
@@ -319,7 +361,10 @@ class Nemesis:
         faults: Sequence[Fault],
         stray_disks: Mapping[str, SimulatedDisk] | None = None,
         processes: Sequence[ApplicationProcess] = (),
+        *,
+        end: float = math.inf,
     ) -> None:
+        self._end = end
         self.simulation = simulation
         self.group = group
         self.faults = faults
@@ -360,6 +405,8 @@ class Nemesis:
 
     async def _inject(self, fault: Fault) -> None:
         await asyncio.sleep(fault.at)
+        if fault.trigger:
+            await self._wait_for_trigger(fault, fault.trigger)
         # Disk losses may overlap, as scheduled, unless the run also moves disks between servers.
         moves_stores = any(other.name in _WRONG_STORES for other in self.faults)
         if fault.name in APP_FAULTS:
@@ -369,6 +416,18 @@ class Nemesis:
                 await self._inject_now(fault)
         else:
             await self._inject_now(fault)
+
+    async def _wait_for_trigger(self, fault: Fault, trigger: Trigger) -> None:
+        process = self._app_targets.get(fault)
+        # The servers need a moment to start on the work that the event causes.
+        delay = 0 if process else _MAX_AIM_DELAY_SECONDS * Random(f"{fault.seed}/aim").random() ** 3
+        source, limit = self.group, _EVENT_WAIT_SECONDS
+        if trigger == "request":
+            source, limit = process.name if process else "", _REQUEST_WAIT_SECONDS
+        seconds = min(limit, self._end - fault.at - fault.duration - delay)
+        if seconds > 0:
+            await wait_for_trigger(self.simulation, trigger, fault.count, seconds, source=source)
+            await asyncio.sleep(delay)
 
     async def _inject_app_fault(self, fault: Fault, process: ApplicationProcess) -> None:
         self.injected.append(f"{fault.name} {process.name}")

@@ -59,6 +59,8 @@ class NetworkClock(Protocol):
 class ConnectionNetwork(Protocol):
     """The network interface that a simulated connection uses."""
 
+    request_watchers: list[Callable[[str], None]]
+
     @property
     def clock(self) -> NetworkClock:
         """The virtual clock."""
@@ -209,6 +211,9 @@ class Transport(asyncio.Transport):
             self.reset()  # the other end is gone and answers with a reset
             return
         self.out.send(bytes(data))
+        if self.server and self._network.request_watchers and not _is_keep_alive(bytes(data)):
+            for watch in self._network.request_watchers:
+                watch(self.process)
         if not self._full and self.out.in_flight > limits.LINK_WINDOW_BYTES:
             self._full = True
             self._protocol.pause_writing()

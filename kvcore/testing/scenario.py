@@ -20,7 +20,7 @@ from nats.aio.client import Client
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.sim.application import ApplicationProcess
 from kvcore.sim.application_loop import OWNER, ApplicationLoop
-from kvcore.sim.nemesis import Fault, Nemesis, schedule_window, select_scenario_faults
+from kvcore.sim.nemesis import Fault, Nemesis, aim_faults, schedule_window, select_scenario_faults
 from kvcore.sim.operations import History
 from kvcore.sim.simulation import Simulation
 from kvcore.testing.monitor import ScenarioMonitor
@@ -163,6 +163,7 @@ class Scenario:
     ) -> Coroutine[Any, Any, None]:
         """Inject random faults, and return once `seconds` have passed and all are undone.
 
+        Most faults wait for a request or an election, so that they interrupt work in progress.
         Server faults mostly target the leaders of the application's streams and buckets. Elections
         and reconnects may still be in progress when this returns. The test fails if it never awaits
         the call.
@@ -204,12 +205,13 @@ class Scenario:
             scheduled = schedule_window(
                 rng, count, weights, (start, end), duration, processes=targets
             )
+            scheduled = aim_faults(rng, scheduled)
         else:
             scheduled = [fault for fault in self._replay if start <= fault.at < end]
             select_scenario_faults([fault.name for fault in scheduled], servers, targets)
         self.faults += scheduled
         shifted = [replace(fault, at=fault.at - start) for fault in scheduled]
-        nemesis = Nemesis(self.simulation, "", shifted, processes=self.processes)
+        nemesis = Nemesis(self.simulation, "", shifted, processes=self.processes, end=seconds)
         nemesis.on_inject = self._record_fault
         await asyncio.gather(nemesis.run(), asyncio.sleep(seconds))
 

@@ -127,7 +127,7 @@ def _locate_error(error: BaseException) -> object:
 
 
 class _ScheduleSearch:
-    """Looks for fewer, earlier and shorter faults that cause the same failure."""
+    """Looks for fewer, simpler, earlier and shorter faults that cause the same failure."""
 
     def __init__(
         self, failed: ScenarioResult, run: Callable[[list[Fault]], ScenarioResult], budget: int
@@ -143,6 +143,8 @@ class _ScheduleSearch:
 
     def shrink(self) -> ScenarioResult:
         remove_unneeded(self._best.faults, self._best, self._try_schedule)
+        for index in range(len(self._best.faults)):
+            self._try_change(index, trigger=None, count=1)
         for field, minimum in _LOWER_BOUNDS.items():
             for index, fault in enumerate(self._best.faults):
                 lower_number(getattr(fault, field), minimum, partial(self._try_value, index, field))
@@ -150,10 +152,13 @@ class _ScheduleSearch:
         return self._best
 
     def _try_value(self, index: int, field: str, value: float) -> bool:
+        return self._try_change(index, **{field: value})
+
+    def _try_change(self, index: int, **changes: object) -> bool:
         faults = list(self._best.faults)
         if index >= len(faults):
             return False  # the run now fails before this fault is scheduled
-        faults[index] = replace(faults[index], **{field: value})
+        faults[index] = replace(faults[index], **changes)
         return self._try_schedule(faults) is not None
 
     def _try_schedule(self, faults: list[Fault]) -> ScenarioResult | None:

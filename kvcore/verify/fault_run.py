@@ -56,6 +56,7 @@ from kvcore.sim.nemesis import (
     Fault,
     FaultName,
     Nemesis,
+    aim_faults,
     schedule,
 )
 from kvcore.sim.operations import BucketEntry, History
@@ -95,6 +96,7 @@ class FaultRunConfig(FrozenStruct):
     count: int = 4
     duration_range: tuple[float, float] = (0.3, 1.2)  # seconds, see `nemesis.schedule`
     between: tuple[float, float] = (0.2, 0.8)
+    is_aimed: bool = False  # whether most faults wait for an event, see `nemesis.aim_faults`
     calm: float = 0.3  # seconds without faults, before the first and after the last
     operations: int = 220  # clients continue until they have issued at least this many
     work: WorkloadConfig = field(default_factory=WorkloadConfig)
@@ -118,6 +120,7 @@ OPERATIONAL_CONFIG = FaultRunConfig(
     count=5,
     duration_range=(0.3, 1.5),
     between=(0.2, 1.0),
+    is_aimed=True,
     has_leases=True,
 )
 
@@ -143,6 +146,7 @@ def draw_config(seed: int) -> FaultRunConfig:
         count=rng.randint(3, 6),
         duration_range=(0.3, rng.choice((1.0, 2.0, 4.0))),
         between=(0.1, rng.choice((0.5, 1.5))),
+        is_aimed=True,
         operations=100,
         work=WorkloadConfig(
             clients=rng.randint(2, 4),
@@ -404,6 +408,8 @@ async def _run_workload_with_faults(
     )
     if config.schedule is not None:
         outcome.faults = config.schedule
+    elif config.is_aimed:
+        outcome.faults = aim_faults(Random(f"aim {outcome.seed}"), outcome.faults)
     nemesis = Nemesis(simulation, group, outcome.faults, stray_disks)
     await asyncio.sleep(config.calm)
     await nemesis.run()

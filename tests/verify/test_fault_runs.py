@@ -15,7 +15,9 @@ from tests.support.seeds import seeds
 
 WORK = WorkloadConfig(clients=5, watchers=0, pause=0.1)
 CONFIG = FaultRunConfig(work=WORK, count=3, duration_range=(0.3, 0.9), between=(0.2, 0.6))
-WATCHED = replace(CONFIG, count=4, work=replace(WORK, watchers=1))  # half of the seeds
+WATCHED = replace(
+    CONFIG, count=4, is_aimed=True, work=replace(WORK, watchers=1)
+)  # half of the seeds
 
 POWER = {"power-cut": 1, "outage": 1}
 POWER_CUTS = FaultRunConfig(
@@ -25,6 +27,7 @@ POWER_CUTS = FaultRunConfig(
     operations=0,
     duration_range=(0.05, 0.4),
     between=(0.05, 0.3),
+    is_aimed=True,
     calm=0.05,
 )
 PARTIAL_FAILURES = FaultRunConfig(

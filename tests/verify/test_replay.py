@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from kvcore.cli.main import run
-from kvcore.sim.nemesis import OPERATIONAL_FAULTS, read_faults, schedule
+from kvcore.sim.nemesis import OPERATIONAL_FAULTS, aim_faults, read_faults, schedule
 from kvcore.verify.fault_run import OPERATIONAL_CONFIG, FaultRunConfig, fault_run, shrink
 from tests.verify.test_injected_bugs import CONFIG, ack_before_quorum
 
@@ -16,12 +16,15 @@ QUICK = "crash leader at 0.2 for 0.3 seed 7"
 
 def test_fault_schedule_round_trips_as_text():
     for seed in range(20):
-        drawn = schedule(Random(seed), 10, faults=OPERATIONAL_FAULTS)
+        drawn = aim_faults(Random(seed), schedule(Random(seed), 10, faults=OPERATIONAL_FAULTS))
         assert read_faults(", ".join(map(str, drawn))) == drawn
     assert read_faults("") == []
 
 
-@pytest.mark.parametrize("text", ["crash", "burn any at 1 for 1", "crash leader at x for 1"])
+@pytest.mark.parametrize(
+    "text",
+    ["crash", "burn any at 1 for 1", "crash leader at x for 1", "crash any at 1 for 1 on fire 1"],
+)
 def test_rejects_malformed_fault_with_expected_format(text):
     with pytest.raises(ValueError, match="Expected NAME"):
         read_faults(text)
