@@ -1,4 +1,4 @@
-"""Measure the speed of a simulated application test with three servers and three workers."""
+"""Measure the CPU time of a simulated application test with three servers and three workers."""
 
 import asyncio
 import time
@@ -11,7 +11,6 @@ from kvcore.testing.run import run_scenario
 from kvcore.testing.scenario import Scenario
 from tests.bench.report import Columns
 
-SPEED = "Virtual s per CPU s"
 PAUSES_SECONDS = (5, 2, 1, 0.2)
 
 
@@ -34,15 +33,19 @@ async def run_workers(pause: float, sim: Scenario) -> None:
     sim.assert_linearizable("counters")
 
 
-def measure_speed(pause: float, seeds: int) -> float:
-    start, virtual_seconds = time.process_time(), 0.0
+def measure_cost(pause: float, seeds: int) -> dict[str, float | str]:
+    start, requests = time.process_time(), 0
     for seed in range(seeds):
         result = run_scenario(partial(run_workers, pause), seed)
         if result.error is not None:
             raise result.error
-        virtual_seconds += result.seconds
-    return virtual_seconds / (time.process_time() - start)
+        requests += len(result.simulation.requests())
+    seconds = time.process_time() - start
+    return {
+        "CPU time per request (ms)": 1000 * seconds / requests,
+        "Requests per seed": requests / seeds,
+    }
 
 
 def measure_loads(seeds: int) -> Columns:
-    return {f"every {pause} s": {SPEED: measure_speed(pause, seeds)} for pause in PAUSES_SECONDS}
+    return {f"every {pause} s": measure_cost(pause, seeds) for pause in PAUSES_SECONDS}
