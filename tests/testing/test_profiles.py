@@ -42,6 +42,23 @@ def test_failover_takes_four_to_nine_virtual_seconds(seed):
     assert 4 <= run_isolated(measure_failover, seed=seed, servers=3, like="nats") <= 9
 
 
+@pytest.mark.parametrize("is_created_first", [False, True])
+def test_simultaneous_queue_subscriptions_conflict_without_a_consumer(is_created_first):
+    async def subscribe(cluster):
+        clients = [(await cluster.connect()).jetstream() for _ in range(5)]
+        await clients[0].add_stream(name="jobs", num_replicas=3)
+        if is_created_first:
+            await clients[0].add_consumer(
+                "jobs", durable_name="q", deliver_group="q", deliver_subject="workers"
+            )
+        calls = [js.subscribe("jobs", queue="q") for js in clients]
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        return {result.err_code for result in results if isinstance(result, Exception)}
+
+    codes = run_isolated(subscribe, seed=0, servers=3, like="nats")
+    assert codes == (set() if is_created_first else {10013})
+
+
 def test_overriding_one_timer_keeps_the_others():
     async def main():
         assert await measure_failover(Cluster.sim(3, like="nats", heartbeat=0.5)) >= 4
