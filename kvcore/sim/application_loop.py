@@ -7,11 +7,13 @@ the network and the test itself have no owner.
 
 import asyncio
 import itertools
+import socket
 import sys
 import weakref
 from collections.abc import AsyncGenerator, Callable
 from contextvars import Context, ContextVar, copy_context
 from functools import partial
+from types import SimpleNamespace
 from typing import Any, NoReturn
 
 from kvcore.limits import SECOND_NS, Nanos
@@ -20,6 +22,7 @@ from kvcore.sim.loop import VirtualLoop, is_called_by_nats_py
 from kvcore.sim.runner import prevent_collection
 from kvcore.sim.transport import Transport
 
+_EPHEMERAL_PORT = 49_152
 _MAX_SLEEPS_WITHOUT_AWAIT = 10_000
 _OFFLOAD_SECONDS = 1e-4
 _RETRIEVAL_NS = 1000  # time for the code that awaits a failed task to retrieve its exception
@@ -145,6 +148,19 @@ class _OwnedProtocol(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._schedule(self._protocol.resume_writing)
+
+
+class _UnreachableServer(asyncio.Server):
+    """A server without real sockets, such as an application's health check."""
+
+    def __init__(self, loop: VirtualLoop, factory: Any, address: tuple[str, int]) -> None:
+        super().__init__(loop, [], factory, None, 0, None)
+        self._address = address
+
+    @property
+    def sockets(self) -> Any:
+        # Applications and web frameworks read the address to log it.
+        return (SimpleNamespace(family=socket.AF_INET, getsockname=lambda: self._address),)
 
 
 def _ignore(*_args: object) -> None:
@@ -425,9 +441,15 @@ class ApplicationLoop(VirtualLoop):
             or (is_own_task and task in self._nats_py_tasks)
         )
 
-    async def create_server(self, *_args: Any, **_options: Any) -> NoReturn:
-        """Raise `NotSupportedError`, because only NATS connections are simulated."""
-        self._reject("listen on a port")
+    async def create_server(
+        self, protocol_factory: Any, host: object = None, port: int | None = None, **options: Any
+    ) -> asyncio.Server:
+        """Return a server that no client can reach, so that any process can use any port."""
+        address = host if isinstance(host, str) else "localhost", int(port or _EPHEMERAL_PORT)
+        server = _UnreachableServer(self, protocol_factory, address)
+        if options.get("start_serving", True):
+            await server.start_serving()
+        return server
 
     def _reject(self, action: str) -> NoReturn:
         error = NotSupportedError(

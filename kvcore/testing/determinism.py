@@ -10,10 +10,14 @@ import importlib
 import itertools
 import os
 import random
+import sys
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from contextvars import copy_context
+from functools import partial
 from typing import Any
 from weakref import WeakSet
 
@@ -26,6 +30,10 @@ from kvcore.testing.reimport import import_originals
 
 _FIRST_PID = 5_000_000  # above the kernel's limit, so it never names a real process
 _MAC_ADDRESS = 0x02_00_00_00_00_01
+_PATCHED_LIBRARIES = (
+    *("anyio._backends._asyncio", "loguru", "structlog"),
+    *("opentelemetry.metrics", "opentelemetry.sdk.resources", "opentelemetry.trace"),
+)
 
 
 @contextmanager
@@ -46,8 +54,14 @@ def patch_environment(
         namespaces: The globals of application code that may not be in `sys.modules`.
     """
     import_originals(reimport)
+    # An application may first import these during a run, when it is too late to patch them.
+    for name in _PATCHED_LIBRARIES:
+        with suppress(ImportError):
+            importlib.import_module(name)
     with route_calls(loop, reimport, namespaces) as router:
         _patch_anyio(router)
+        _patch_opentelemetry(router)
+        _patch_thread_pools(router, loop)
         _patch_randomness(router, seed)
         _patch_process_ids(router)
         _patch_weak_sets(router)
@@ -106,8 +120,68 @@ def _patch_anyio(router: CallRouter) -> None:
     def run_sync_in_worker_thread(function: Callable[..., Any], args: Any, **_options: Any) -> Any:
         return asyncio.to_thread(function, *args)
 
+    module = sys.modules.get("anyio._backends._asyncio")
+    if backend := getattr(module, "AsyncIOBackend", None):  # new in anyio 4
+        router.intercept(backend, "run_sync_in_worker_thread", run_sync_in_worker_thread)
+
+
+def _patch_opentelemetry(router: CallRouter) -> None:
+    """Keep the global providers and the cached instance ID from outliving a run."""
+
+    def set_provider(module: Any, variable: str, real: Any, *args: Any, **options: Any) -> None:
+        router.replace(module, variable, None)
+        router.replace(module, f"{variable}_SET_ONCE", module.Once())  # once per process
+        real(*args, **options)
+
+    for name, setter, variable in (
+        ("opentelemetry.trace", "_set_tracer_provider", "_TRACER_PROVIDER"),
+        ("opentelemetry.metrics._internal", "_set_meter_provider", "_METER_PROVIDER"),
+    ):
+        if real := getattr(module := sys.modules.get(name), setter, None):
+            router.intercept(module, setter, partial(set_provider, module, variable, real))
+    resources = sys.modules.get("opentelemetry.sdk.resources")
+    if hasattr(resources, "_service_instance_id"):
+        router.replace(resources, "_service_instance_id", None)
+
+
+def _patch_thread_pools(router: CallRouter, loop: ApplicationLoop) -> None:
+    """Run a pool's initializer and jobs immediately, because the caller may block on a result."""
+    real_init = ThreadPoolExecutor.__init__
+
+    def create(
+        pool: ThreadPoolExecutor,
+        max_workers: int | None = None,
+        thread_name_prefix: str = "",
+        initializer: Callable[..., object] | None = None,
+        initargs: Sequence[object] = (),
+    ) -> None:
+        real_init(pool, max_workers, thread_name_prefix)
+        if initializer is not None:
+            initializer(*initargs)
+
+    router.intercept(ThreadPoolExecutor, "__init__", create)
+    router.intercept(ThreadPoolExecutor, "submit", partial(_run_job, loop))
+
+
+class _NumberedJob(Future[Any]):
+    """Gives sets of jobs, as in `as_completed`, an order that is independent of addresses."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__()
+        self._number = number
+
+    def __hash__(self) -> int:
+        return self._number
+
+
+def _run_job(
+    loop: ApplicationLoop, _pool: object, function: Any, /, *args: Any, **options: Any
+) -> Future[Any]:
+    job = _NumberedJob(next(loop.future_numbers))
     try:
-        backend = importlib.import_module("anyio._backends._asyncio").AsyncIOBackend
-    except (ImportError, AttributeError):  # anyio 4 is not installed
-        return
-    router.intercept(backend, "run_sync_in_worker_thread", run_sync_in_worker_thread)
+        job.set_result(copy_context().run(function, *args, **options))
+    except Exception as error:  # noqa: BLE001 - the future passes it to the caller
+        job.set_exception(error)
+        if owner := OWNER.get():
+            loop.on_task_error(error, owner)
+    return job

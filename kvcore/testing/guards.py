@@ -25,9 +25,12 @@ from kvcore.testing.interception import CallRouter
 ErrorCallback = Callable[[NotSupportedError], object]
 
 _USE_FAKE = "Replace this dependency with a fake in the test."
+_IN_LIBRARY = "If a library does this, see the replacements under Limits in docs/testing.md."
 _GUARDS: dict[tuple[str, str], dict[object, str]] = {
-    ("start a thread", "Use a task, or asyncio.to_thread()."): {threading.Thread: "start"},
-    ("wait for another thread", "Use an asyncio queue, event or future."): {
+    ("start a thread", f"Use a task, or asyncio.to_thread(). {_IN_LIBRARY}"): {
+        threading.Thread: "start"
+    },
+    ("wait for another thread", f"Use an asyncio queue, event or future. {_IN_LIBRARY}"): {
         threading.Condition: "wait"
     },
     ("use a real socket", _USE_FAKE): {

@@ -29,7 +29,7 @@ _TOOLS = (
     *("psutil", "tempfile"),  # they need the real process ID and unique file names
 )
 _FORWARDING_MODULES = ("time_machine", __name__)
-_FORWARDING_FUNCTIONS = ("run_in_executor",)
+_FORWARDING_FUNCTIONS = ("run_in_executor", "_run_job")
 _SOURCE_MODULES = ("time", "posix", "nt", "_socket", "asyncio.runners", "asyncio.events")
 _FUNCTION_TYPES = (BuiltinFunctionType, FunctionType, UserClock, partial)
 

@@ -58,6 +58,7 @@ def patch_process_state(monitor: ScenarioMonitor) -> Iterator[None]:
         (asyncio, "all_tasks", lambda real: partial(_list_tasks, real)),
         (asyncio, "as_completed", lambda real: partial(_start_in_order, real)),
         (signal, "signal", lambda real: partial(_set_signal_handler, real)),
+        (signal, "raise_signal", lambda real: partial(_raise_signal, real)),
     ]
     with ExitStack() as stack:
         for target, name, wrap in wrappers:
@@ -137,3 +138,14 @@ def _set_signal_handler(real: Any, number: int, handler: Any) -> Any:
     elif handler == signal.SIG_IGN:
         owner.signal_handlers[number] = lambda: None
     return getattr(previous, "func", signal.SIG_DFL)
+
+
+def _raise_signal(real: Any, number: int) -> None:
+    # uvicorn raises SIGTERM again after its shutdown, which would kill pytest.
+    owner = OWNER.get()
+    if owner is None:
+        real(number)
+    elif handler := owner.signal_handlers.get(number):
+        handler()
+    else:
+        owner.on_exit(SystemExit(128 + number))  # the status that a shell reports

@@ -17,7 +17,7 @@ import threading
 import time
 import uuid
 import weakref
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial, update_wrapper
@@ -215,7 +215,13 @@ def test_sleep_blocks_only_its_own_thread(call, timer_fires_at):
     assert second == pytest.approx(first, abs=1)
 
 
-@pytest.mark.parametrize("offload", [asyncio.to_thread, anyio.to_thread.run_sync, run_in_pool])
+def submit_to_pool(function, *args):
+    return asyncio.wrap_future(ThreadPoolExecutor().submit(function, *args))
+
+
+@pytest.mark.parametrize(
+    "offload", [asyncio.to_thread, anyio.to_thread.run_sync, run_in_pool, submit_to_pool]
+)
 def test_offloading_returns_results_and_errors(offload):
     async def test(sim):
         assert await offload(threading.get_ident) == threading.get_ident()
@@ -223,6 +229,18 @@ def test_offloading_returns_results_and_errors(offload):
             await offload(divmod, 1, 0)
 
     run(test)
+
+
+def test_thread_pool_is_initialized_and_deterministic():
+    async def main():
+        local = threading.local()
+        with ThreadPoolExecutor(initializer=setattr, initargs=(local, "unit", 2)) as pool:
+            asyncio.get_running_loop().set_default_executor(pool)
+            assert list(pool.map(lambda count: count * local.unit, [1, 2])) == [2, 4]
+            jobs = [pool.submit(uuid.uuid4) for _ in range(30)]
+            return [job.result() for job in as_completed(jobs)]
+
+    assert run_application(main) == run_application(main)
 
 
 def test_everything_is_restored_after_an_interrupt(platform):
@@ -264,7 +282,7 @@ def test_other_threads_tools_and_watchdogs_keep_real_time(platform):
     "action",
     [
         lambda: threading.Thread(target=int).start(),
-        lambda: ThreadPoolExecutor().submit(int),
+        lambda: ThreadPoolExecutor().submit(threading.Event().wait, 1),
         lambda: queue.Queue().get(timeout=1),
         lambda: socket.create_connection(("127.0.0.1", 9)),
         lambda: asyncio.get_running_loop().getaddrinfo("localhost", 9),

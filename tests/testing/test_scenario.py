@@ -162,6 +162,14 @@ def test_sigterm_handler_affects_only_its_process(uses_loop):
     run_passing(test)
 
 
+def test_raised_signal_ends_only_its_process():
+    async def main():
+        signal.raise_signal(signal.SIGINT)
+        await idle()
+
+    assert "app1 exited with SystemExit(130)" in str(run_application(main).error)
+
+
 @pytest.mark.parametrize("error_type", [AssertionError, AttributeError, pytest.fail.Exception])
 @pytest.mark.parametrize("place", ["main", "task", "group", "timer", "subscription"])
 def test_assertions_and_typos_fail_the_run(place, error_type):
@@ -238,6 +246,28 @@ def test_other_connections_fail_the_run_even_if_caught(host):
             await asyncio.wait_for(asyncio.open_connection(host, 5432), 1)
 
     assert isinstance(run_application(main).error, NotSupportedError)
+
+
+def test_processes_and_restarts_listen_on_the_same_port():
+    servers = []
+
+    async def main():
+        async with await asyncio.start_server(print, port=8080) as server:
+            assert server.sockets[0].getsockname()[1] == 8080
+            servers.append(server)
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, server.close)
+            await server.serve_forever()
+
+    async def test(sim):
+        first, second = sim.spawn(main, count=2)
+        await asyncio.sleep(1)
+        first.restart()
+        second.terminate()
+        await asyncio.sleep(1)
+        assert (first.status, second.status, len(servers)) == ("up", "stopped", 3)
+        assert (servers[1].is_serving(), servers[2].is_serving()) == (False, True)
+
+    run_passing(test)
 
 
 def test_invariant_sees_a_violation_that_takes_no_time():
