@@ -176,6 +176,7 @@ class ApplicationLoop(VirtualLoop):
         on_error: Called with an exception that no code handles, and the owner that raised it.
         on_task_error: Called with the exception of any application task, even if it is handled.
         on_unretrieved: Called with a task or future that failed while no code was awaiting it.
+        on_output: Called with each line that an application prints.
         describe_caller: Returns the application's current line, for error messages.
         slept: The nanoseconds that `sleep_blocking` has added to the clock.
     """
@@ -188,6 +189,7 @@ class ApplicationLoop(VirtualLoop):
         self.on_error: Callable[[BaseException, Incarnation | None], None] = _ignore
         self.on_task_error: Callable[[BaseException, Incarnation], None] = _ignore
         self.on_unretrieved: Callable[[FailedFuture], None] = _ignore
+        self.on_output: Callable[[str, Incarnation], None] = _ignore
         self.describe_caller: Callable[[], str] = str
         self.slept: Nanos = 0
         self._sleep_count = 0
@@ -382,6 +384,7 @@ class ApplicationLoop(VirtualLoop):
             return
         super().close()
         self.after_step = self.on_error = self.on_task_error = self.on_unretrieved = _ignore
+        self.on_output = _ignore
         self.network = weakref.proxy(self.network)
         for transport in self._owned_transports:
             transport.detach()

@@ -83,6 +83,9 @@ class ScenarioFailure:
         ending = ", timed from the start of inject_faults:" if count else "."
         lines = [f"Seed {self.seed} fails with {faults}{shrunk}{ending}"]
         lines += [f"  {fault}" for fault in self.faults]
+        if crash_loop := self.result.crash_loop:
+            lines += ["", f"{crash_loop.process} was in a crash loop. Its last error:"]
+            lines.append(indent(_format_error(crash_loop.error), "  "))
         lines += [
             "",
             "Timeline (seconds since the cluster started):",

@@ -2,9 +2,11 @@
 
 import inspect
 import math
+import sys
 import traceback
 from collections.abc import Callable, Sequence
 from types import TracebackType
+from typing import NamedTuple
 
 from kvcore.limits import SECOND_NS
 from kvcore.sim.application import ApplicationProcess
@@ -14,7 +16,15 @@ from kvcore.testing.timeline import ScenarioTimeline
 
 _POLL_NS = SECOND_NS // 10  # for invariants that depend on time or on the servers
 _STARTUP_SECONDS = 1.0
+_FATAL_IF_HANDLED = (AssertionError, NameError)
 _PROGRAMMING_ERRORS = (NameError, AttributeError, TypeError, ImportError, SyntaxError)
+
+
+class CrashLoop(NamedTuple):
+    """A process that keeps crashing, and its latest exception."""
+
+    process: str
+    error: BaseException
 
 
 class ScenarioMonitor:
@@ -34,6 +44,7 @@ class ScenarioMonitor:
         loop.after_step = self.check_invariants
         loop.on_error = self.report_unhandled
         loop.on_task_error = self.report_handled
+        loop.on_output = self.report_output
         loop.on_unretrieved = self._report_unretrieved
 
     def end(self) -> None:
@@ -52,7 +63,21 @@ class ScenarioMonitor:
 
     def report_handled(self, error: BaseException, owner: Incarnation) -> None:
         """Fail on an assertion or an undefined name, even though the application may handle it."""
-        if fatal := _find_fatal_error(error, (AssertionError, NameError)):
+        if fatal := _find_fatal_error(error, _FATAL_IF_HANDLED):
+            self.fail(fatal, owner.name)
+
+    def report_output(
+        self, text: str, owner: Incarnation, logged: BaseException | None = None
+    ) -> None:
+        """Record a line, and treat an error that it logs or names as in `report_handled`."""
+        error = logged or sys.exception()
+        fatal = _find_fatal_error(error, _FATAL_IF_HANDLED) if error else None
+        # An assertion's text depends on pytest's verbosity, so it would change the digest.
+        if logged and not fatal:
+            text += f" ({summarize_error(logged)})"
+        self.timeline.record("log", owner.name, text)
+        # Other output while handling an error is no evidence: the application may expect it.
+        if fatal and (logged or type(fatal).__name__ in text):
             self.fail(fatal, owner.name)
 
     def report_unhandled(self, error: BaseException, owner: Incarnation | None) -> None:
@@ -120,7 +145,12 @@ class ScenarioMonitor:
         if all(process.status == "up" and process.uptimes == [0] for process in processes):
             hint = "After sim.spawn(), await sim.inject_faults() or asyncio.sleep()."
             self.fail(RuntimeError(f"The test ended before {first.name} could run. {hint}"))
-        elif all(map(self._is_crash_looping, processes)):
+        self.check_crash_loop(processes)
+
+    def check_crash_loop(self, processes: Sequence[ApplicationProcess]) -> None:
+        """Fail if all instances of an application crashed before any fault and never recovered."""
+        first = processes[0]
+        if all(map(self._is_crash_looping, processes)):
             _, error = first.crashes[0]
             if not isinstance(error, Exception):
                 error = RuntimeError(f"{first.name} exited with {error!r}")
@@ -133,6 +163,16 @@ class ScenarioMonitor:
         uptimes = process.uptimes
         has_recovered = process.has_finished or max(uptimes) > 2 * uptimes[0] + _STARTUP_SECONDS
         return not has_recovered and (len(process.crashes) > 1 or uptimes[0] < _STARTUP_SECONDS)
+
+
+def find_crash_loop(processes: Sequence[ApplicationProcess], now: float) -> CrashLoop | None:
+    """Return the first process that is still crashing repeatedly, whatever the cause."""
+    for process in processes:
+        if len(process.crashes) >= 3:
+            (first, _), (second, _), (last, error) = process.crashes[-3:]
+            if now - last <= min(second - first, last - second) + _STARTUP_SECONDS:
+                return CrashLoop(process.name, error)
+    return None
 
 
 def summarize_error(error: BaseException) -> str:

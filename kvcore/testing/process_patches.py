@@ -5,53 +5,26 @@ originals for code outside an application process.
 """
 
 import asyncio
-import logging
 import re
 import signal
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial, partialmethod
-from typing import Any, TextIO
+from typing import Any
 
 from nats.aio.client import Client
 from nats.aio.subscription import Subscription
 
-from kvcore.sim.application_loop import OWNER, ApplicationLoop, Incarnation
+from kvcore.sim.application_loop import OWNER, ApplicationLoop
 from kvcore.sim.loop import get_virtual_loop
-from kvcore.testing.monitor import ScenarioMonitor, summarize_error
-
-
-class _ProcessOutput:
-    """A text stream that sends the lines of application processes to the timeline."""
-
-    def __init__(self, stream: TextIO, monitor: ScenarioMonitor) -> None:
-        self._stream = stream
-        self._timeline = monitor.timeline
-        self._partial_lines: dict[Incarnation, str] = {}
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._stream, name)
-
-    def write(self, text: str) -> int:
-        owner = OWNER.get()
-        if owner is None:
-            return self._stream.write(text)
-        *lines, self._partial_lines[owner] = (self._partial_lines.get(owner, "") + text).split("\n")
-        for line in filter(None, lines):
-            self._timeline.record("log", owner.name, line)
-        return len(text)
+from kvcore.testing.monitor import ScenarioMonitor
+from kvcore.testing.output import capture_output
 
 
 @contextmanager
 def patch_process_state(monitor: ScenarioMonitor) -> Iterator[None]:
     """Replace interpreter-wide state with per-process state for the duration of the block."""
     wrappers: list[tuple[object, str, Callable[[Any], object]]] = [
-        (sys, "stdout", lambda real: _ProcessOutput(real, monitor)),
-        (sys, "stderr", lambda real: _ProcessOutput(real, monitor)),
-        (logging.Logger, "callHandlers", lambda real: partialmethod(_log, real, monitor)),
-        # With a handler in place, an application's basicConfig() does nothing.
-        (logging.root, "handlers", lambda real: [*real] or [logging.lastResort]),
         (Subscription, "_start", lambda real: partialmethod(_start_subscription, real, monitor)),
         (Client, "connect", lambda real: partialmethod(_connect_without_tls, real)),
         (asyncio.tasks, "_GatheringFuture", _report_failed_gathers),
@@ -60,28 +33,17 @@ def patch_process_state(monitor: ScenarioMonitor) -> Iterator[None]:
         (signal, "signal", lambda real: partial(_set_signal_handler, real)),
         (signal, "raise_signal", lambda real: partial(_raise_signal, real)),
     ]
+
+    def wrap(target: object, name: str, make_wrapper: Callable[[Any], object]) -> None:
+        original = vars(target)[name]
+        stack.callback(setattr, target, name, original)
+        setattr(target, name, make_wrapper(original))
+
     with ExitStack() as stack:
-        for target, name, wrap in wrappers:
-            original = vars(target)[name]
-            stack.callback(setattr, target, name, original)
-            setattr(target, name, wrap(original))
-        stack.callback(logging.root.setLevel, logging.root.level)
-        logging.root.setLevel(min(logging.root.level, logging.INFO))
+        capture_output(monitor, stack, wrap)
+        for wrapper in wrappers:
+            wrap(*wrapper)
         yield
-
-
-def _log(
-    logger: logging.Logger, real: Any, monitor: ScenarioMonitor, record: logging.LogRecord
-) -> None:
-    owner = OWNER.get()
-    if owner is None:
-        real(logger, record)
-        return
-    text = f"{record.levelname} {record.getMessage()}"
-    if record.exc_info and (error := record.exc_info[1]):
-        monitor.report_handled(error, owner)  # frameworks catch and log their handlers' errors
-        text += f" ({summarize_error(error)})"
-    monitor.timeline.record("log", owner.name, text)
 
 
 def _start_subscription(

@@ -19,14 +19,14 @@ from kvcore.sim.profiles import ProfileName, get_profile
 from kvcore.sim.simulation import Simulation
 from kvcore.structs import FrozenStruct
 from kvcore.testing.determinism import patch_environment
-from kvcore.testing.monitor import ScenarioMonitor
+from kvcore.testing.monitor import CrashLoop, ScenarioMonitor, find_crash_loop
 from kvcore.testing.process_patches import patch_process_state
 from kvcore.testing.reimport import load_main, unwrap_function
 from kvcore.testing.scenario import Scenario, check_count, check_seconds
 from kvcore.testing.timeline import TimelineEntry
 
 ScenarioTest: TypeAlias = Callable[[Scenario], Awaitable[object]]
-_ADDRESS = re.compile(r" at 0x[0-9a-f]+")
+_ADDRESS = re.compile(r" at 0x[0-9a-f]+|(?<=Thread' )\(\d+\)")  # also loguru's thread IDs
 _LAST_ERRORS_SECONDS = 1e-5  # the loop reports a failed task a moment after it fails
 
 
@@ -63,6 +63,7 @@ class ScenarioResult:
         simulation: The closed simulation, with its trace.
         seconds: The virtual time at which the run ended.
         is_application_broken: Whether the failure is a crash loop or a dead background task.
+        crash_loop: A process that was crashing repeatedly when another error ended the run.
     """
 
     seed: int
@@ -72,6 +73,7 @@ class ScenarioResult:
     simulation: Simulation
     seconds: float
     is_application_broken: bool = False
+    crash_loop: CrashLoop | None = None
 
     @cached_property
     def digest(self) -> str:
@@ -128,11 +130,20 @@ def run_scenario(
         except SimulationStalled as stall:
             monitor.fail(stall)
         seconds = loop.time()
+    return _take_result(scenario, monitor, simulation, seconds)
+
+
+def _take_result(
+    scenario: Scenario, monitor: ScenarioMonitor, simulation: Simulation, seconds: float
+) -> ScenarioResult:
     # Killed tasks keep the monitor in memory.
     error, monitor.error = monitor.error, None
     timeline, monitor.timeline.entries = monitor.timeline.entries, []
     is_broken = monitor.is_application_broken
-    return ScenarioResult(seed, scenario.faults, error, timeline, simulation, seconds, is_broken)
+    crash_loop = find_crash_loop(scenario.processes, seconds) if error and not is_broken else None
+    return ScenarioResult(
+        scenario.seed, scenario.faults, error, timeline, simulation, seconds, is_broken, crash_loop
+    )
 
 
 async def _supervise_test(
@@ -142,7 +153,7 @@ async def _supervise_test(
         if task.cancelled():
             monitor.fail(RuntimeError("The test was canceled, or awaited a canceled task."))
         elif error := task.exception():
-            monitor.fail(error)
+            scenario.report_test_error(error)
 
     body = _run_test(test, scenario, monitor)
     task = asyncio.create_task(body)

@@ -23,7 +23,7 @@ from kvcore.sim.application_loop import OWNER, ApplicationLoop
 from kvcore.sim.nemesis import Fault, Nemesis, schedule_window, select_scenario_faults
 from kvcore.sim.operations import History
 from kvcore.sim.simulation import Simulation
-from kvcore.testing.monitor import ScenarioMonitor
+from kvcore.testing.monitor import ScenarioMonitor, summarize_error
 from kvcore.verify import wire_history
 
 Main: TypeAlias = Callable[..., Awaitable[object]] | str
@@ -95,7 +95,7 @@ class Scenario:
         AttributeError, TypeError, ImportError or SyntaxError. After any other exception in `main`,
         the process restarts, and the test fails only if it crashes from the start and never
         recovers. A background task that dies before any fault fails the test unless some code
-        awaits it. The output of `print` and `logging` goes to the timeline.
+        awaits it. The output of `print`, `logging`, loguru and structlog goes to the timeline.
 
         Args:
             main: An async function, or its name as "module:function".
@@ -251,6 +251,17 @@ class Scenario:
         """Fail if an application never ran. `run_scenario` calls this after the test."""
         for processes in self._applications:
             self._monitor.check_application_ran(processes)
+
+    def report_test_error(self, error: BaseException) -> None:
+        """Fail with the test's own error or, as the likely cause, with a broken application's."""
+        if self._monitor.ended.done():
+            return
+        for processes in self._applications:
+            self._monitor.check_crash_loop(processes)
+        self._monitor.check_background_tasks()
+        if (cause := self._monitor.error) and cause is not error:
+            cause.add_note(f"The test then failed with {summarize_error(error)}")
+        self._monitor.fail(error)
 
     def release(self) -> None:
         """Prepare for teardown. `run_scenario` calls this last."""

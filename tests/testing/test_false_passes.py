@@ -1,11 +1,16 @@
 """Mistakes that would let a simulated test pass without testing anything."""
 
 import asyncio
+import io
+import logging
 import ssl
 import sys
+import traceback
+from concurrent.futures import ThreadPoolExecutor
 
 import nats
 import pytest
+import rich.console
 from nats.js.errors import BucketNotFoundError
 
 from kvcore.testing import find_failure
@@ -99,6 +104,71 @@ def test_background_error_fails_the_run_unless_awaited_later(kind, place, is_awa
     else:
         error = run_scenario(lambda _: start_work(), 1, ONE_SERVER).error
     assert repr(error) == ("None" if is_awaited else "ValueError('bug')")
+
+
+LOGGER = logging.getLogger("service")
+
+
+def charge_twice():
+    raise AssertionError("charged twice")
+
+
+@pytest.mark.parametrize(
+    ("log", "fails"),
+    [
+        (lambda _: LOGGER.error("failed", exc_info=sys.exc_info()), True),
+        (lambda error: LOGGER.error("failed", error, exc_info=error), True),  # noqa: PLE1205
+        (lambda error: LOGGER.error("failed: %r", error), True),
+        (lambda _: traceback.print_exc(), True),
+        (lambda _: traceback.print_exc(file=io.StringIO()), True),
+        (lambda _: rich.console.Console().print_exception(), True),
+        (lambda _: ThreadPoolExecutor().submit(charge_twice), True),
+        (lambda error: LOGGER.warning("rejected: %s", error), False),
+        (lambda _: print("rejected"), False),
+    ],
+)
+def test_caught_assertion_fails_the_run_if_it_is_logged_as_an_exception(log, fails):
+    async def main():
+        try:
+            charge_twice()
+        except AssertionError as error:
+            log(error)
+
+    assert repr(run_application(main).error) == (
+        "AssertionError('charged twice')" if fails else "None"
+    )
+
+
+@pytest.mark.parametrize("main", [fail_later, lose_background_task])
+@pytest.mark.parametrize("seconds", [0.7, 5])
+def test_broken_application_is_reported_before_the_tests_assertion(main, seconds):
+    async def test(sim):
+        sim.spawn(main)
+        await asyncio.sleep(seconds)
+        raise AssertionError("no progress")
+
+    report = repr(find_failure(test, 1, ONE_SERVER))
+    assert report.index("ValueError: bug") == 0 < report.index("AssertionError: no progress")
+    assert "in fail_now" in report
+
+
+@pytest.mark.parametrize("crashes", [3, 100])
+def test_report_has_the_traceback_of_a_crash_loop_that_follows_a_fault(crashes):
+    async def main(sim):
+        if 1 < sim.current_process.starts <= 1 + crashes:
+            fail_now()
+        await idle()
+
+    async def test(sim):
+        [process] = sim.spawn(main, sim)
+        sim.always(lambda: sim.time() < 20, "no progress")
+        await asyncio.sleep(2)
+        process.restart()
+        await idle()
+
+    report = repr(find_failure(test, 1, ONE_SERVER))
+    assert report.startswith("AssertionError: no progress")
+    assert ("in fail_now" in report) == (crashes == 100)
 
 
 def test_task_that_dies_after_a_fault_is_named_in_the_timeline():

@@ -291,10 +291,22 @@ def test_timeline_has_the_output_of_each_process(capsys):
     async def main():
         logging.getLogger("service").info("job %d", 1)
         print("a", "b", file=sys.stderr)
+        logging.getLogger("service").warning("retrying", "extra")  # noqa: PLE1205
 
     lines = [(e.source, e.text) for e in run_application(main).timeline if e.kind == "log"]
-    assert lines == [("app1", "INFO job 1"), ("app1", "a b")]
+    assert lines[:2] == [("app1", "INFO job 1"), ("app1", "a b")]
+    assert lines[2][1].startswith("WARNING malformed log call 'retrying': TypeError")
     assert capsys.readouterr() == ("", "")
+
+
+def test_stream_from_an_earlier_run_writes_to_the_current_timeline():
+    streams = []
+
+    async def main():
+        streams.append(sys.stdout)  # as a logging library does on import
+        print("hello", file=streams[0])
+
+    assert run_application(main).timeline == run_application(main).timeline
 
 
 def test_sets_of_tasks_have_a_repeatable_order():

@@ -12,7 +12,10 @@ from tests.support.environments import NEWER_CLIENTS, VirtualEnvironment, find_n
 pytestmark = pytest.mark.slow
 
 KVCORE = (".", "-c", "scripts/constraints.txt")
-LIBRARIES = ("nats-kv-lock==0.0.1", "natspy-lock==0.2.0", "faststream[nats]==0.7.8")
+LIBRARIES = (
+    *("nats-kv-lock==0.0.1", "natspy-lock==0.2.0", "faststream[nats]==0.7.8"),
+    *("loguru==0.8.0", "structlog==26.1.0", "opentelemetry-sdk==1.46.2"),
+)
 
 
 @pytest.fixture(scope="module")
@@ -31,6 +34,10 @@ def test_finds_and_shrinks_endless_wait_for_expired_lock(environment, project, f
     assert "bucket is empty: True; a marker wakes the workers: True" in output, output
     assert len(read_faults(re.search(r"--sim-faults='(.*)'", output)[1])) in (1, 2), output
     assert "NondeterminismWarning" not in output
+
+
+def test_logging_and_tracing_libraries(environment, project):
+    environment.run("pytest observability.py", cwd=project)
 
 
 def assert_deterministic(environment, project, main):
