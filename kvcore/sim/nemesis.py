@@ -173,6 +173,7 @@ _CAUSES: Mapping[Trigger, tuple[FaultName, ...]] = {  # the faults that often le
     "membership": (*_REMOVALS, "edit"),
 }
 _AIMED_SHARE = 0.75
+_AIMED_PAUSE_SHARE = 0.3  # a lease often expires during slow work, which sends no request
 _MAX_REQUEST_COUNT = 6
 _REQUEST_WAIT_SECONDS, _EVENT_WAIT_SECONDS = 10.0, 3.0  # an aimed fault then starts anyway
 _MAX_AIM_DELAY_SECONDS = 0.05
@@ -333,7 +334,7 @@ def aim_faults(rng: Random, faults: Sequence[Fault]) -> list[Fault]:
         cause = aimed[-1].name if aimed and fault.name not in APP_FAULTS else None
         triggers: list[Trigger] = [event for event, names in _CAUSES.items() if cause in names]
         trigger = rng.choice([*triggers, "request"])
-        if rng.random() >= _AIMED_SHARE:
+        if rng.random() >= (_AIMED_PAUSE_SHARE if fault.name == "app-pause" else _AIMED_SHARE):
             aimed.append(fault)
         elif trigger == "request":
             aimed.append(replace(fault, trigger=trigger, count=rng.randint(1, _MAX_REQUEST_COUNT)))
