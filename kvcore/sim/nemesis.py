@@ -68,7 +68,7 @@ from kvcore.sim.application import ApplicationProcess
 from kvcore.sim.disk import SimulatedDisk
 from kvcore.sim.host import HostState
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.triggers import Trigger, wait_for_trigger
+from kvcore.sim.triggers import REQUEST_TRIGGERS, Trigger, wait_for_trigger
 from kvcore.sim.views import META, collect_group_names
 from kvcore.storage.base import StorageError
 from kvcore.structs import FrozenStruct
@@ -168,9 +168,9 @@ _GRACE_SECONDS = 30.0  # between SIGTERM and SIGKILL, as in Kubernetes
 _WARM_UP_SECONDS = 1.0  # lets an application connect and create its streams
 _DOWN_STATES = (HostState.CRASHED, HostState.POWERED_OFF)
 _CAUSES: Mapping[Trigger, tuple[FaultName, ...]] = {  # the faults that often lead to each event
-    "election": (*_STOPS_LEADER, "outage", "pause", "partition", "one-way-cut", "torn-crash"),
-    "snapshot": (*DATA_LOSS, *_REMOVALS, "edit"),
-    "membership": (*_REMOVALS, "edit"),
+    "on election": (*_STOPS_LEADER, "outage", "pause", "partition", "one-way-cut", "torn-crash"),
+    "on snapshot": (*DATA_LOSS, *_REMOVALS, "edit"),
+    "on membership": (*_REMOVALS, "edit"),
 }
 _AIMED_SHARE = 0.75
 _AIMED_PAUSE_SHARE = 0.3  # a lease often expires during slow work, which sends no request
@@ -198,7 +198,7 @@ class Fault(FrozenStruct):
     def __str__(self) -> str:
         where = self.process or ("leader" if self.is_at_leader else "any")
         seed = "" if self.process and not self.seed else f" seed {self.seed}"
-        trigger = f" on {self.trigger} {self.count}" if self.trigger else ""
+        trigger = f" {self.trigger} {self.count}" if self.trigger else ""
         return f"{self.name} {where} at {self.at} for {self.duration}{seed}{trigger}"
 
 
@@ -206,7 +206,7 @@ _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:e[-+]\d+)?)"
 _TRIGGERS = "|".join(get_args(Trigger))
 _FAULT = re.compile(
     rf"([a-z-]+) ([\w.-]+) at {_NUMBER} for {_NUMBER}(?: seed (\d+))?"
-    rf"(?: on ({_TRIGGERS}) ([1-9]\d*))?"
+    rf"(?: ({_TRIGGERS}) ([1-9]\d*))?"
 )
 
 
@@ -222,7 +222,7 @@ def read_faults(text: str) -> list[Fault]:
         name = next((name for name in _ALL_FAULTS if match and name == match[1]), None)
         process = match[2] if match and match[2] not in ("leader", "any") else ""
         if match is None or name is None or (process and name not in APP_FAULTS):
-            form = f"NAME leader|any at SECONDS for SECONDS [seed NUMBER] [on {_TRIGGERS} NUMBER]"
+            form = f"NAME leader|any at SECONDS for SECONDS [seed NUMBER] [{_TRIGGERS} NUMBER]"
             names = ", ".join(_ALL_FAULTS)
             raise ValueError(
                 f"{spec!r} is not a valid fault. Expected {form}, with a NAME from: {names}. "
@@ -231,6 +231,8 @@ def read_faults(text: str) -> list[Fault]:
         is_at_leader = match[2] == "leader"
         at, duration, seed = float(match[3]), float(match[4]), int(match[5] or 0)
         trigger, count = cast("Trigger | None", match[6]), int(match[7] or 1)
+        if trigger == "before request" and name != "app-kill":
+            raise ValueError(f"{spec!r} is not a valid fault. Only app-kill can come {trigger}.")
         faults.append(Fault(at, name, duration, is_at_leader, seed, process, trigger, count))
     return faults
 
@@ -333,10 +335,11 @@ def aim_faults(rng: Random, faults: Sequence[Fault]) -> list[Fault]:
     for fault in faults:
         cause = aimed[-1].name if aimed and fault.name not in APP_FAULTS else None
         triggers: list[Trigger] = [event for event, names in _CAUSES.items() if cause in names]
-        trigger = rng.choice([*triggers, "request"])
+        triggers += REQUEST_TRIGGERS if fault.name == "app-kill" else ["on request"]
+        trigger = rng.choice(triggers)
         if rng.random() >= (_AIMED_PAUSE_SHARE if fault.name == "app-pause" else _AIMED_SHARE):
             aimed.append(fault)
-        elif trigger == "request":
+        elif trigger in REQUEST_TRIGGERS:
             aimed.append(replace(fault, trigger=trigger, count=rng.randint(1, _MAX_REQUEST_COUNT)))
         else:
             aimed.append(replace(fault, trigger=trigger, at=aimed[-1].at))
@@ -423,7 +426,7 @@ class Nemesis:
         # The servers need a moment to start on the work that the event causes.
         delay = 0 if process else _MAX_AIM_DELAY_SECONDS * Random(f"{fault.seed}/aim").random() ** 3
         source, limit = self.group, _EVENT_WAIT_SECONDS
-        if trigger == "request":
+        if trigger in REQUEST_TRIGGERS:
             source, limit = process.name if process else "", _REQUEST_WAIT_SECONDS
         seconds = min(limit, self._end - fault.at - fault.duration - delay)
         if seconds > 0:

@@ -61,7 +61,7 @@ class Network:
         self.partitioned: dict[tuple[str, str], None] = {}  # (client, host) pairs
         self.isolated_processes: set[str] = set()  # partitioned from all hosts
         self.client_names: dict[str, None] = {}  # of connections and processes, even closed ones
-        self.request_watchers: list[Callable[[str], None]] = []  # called with the process's name
+        self.request_watchers: list[Callable[[Transport], None]] = []  # before a client sends
         self._owners: dict[tuple[str, int], str] = {}
         self._open_transports: dict[Transport, None] = {}
         self._closed_in_partition: list[Transport] = []  # their data can still arrive

@@ -59,7 +59,7 @@ class NetworkClock(Protocol):
 class ConnectionNetwork(Protocol):
     """The network interface that a simulated connection uses."""
 
-    request_watchers: list[Callable[[str], None]]
+    request_watchers: list[Callable[["Transport"], None]]
 
     @property
     def clock(self) -> NetworkClock:
@@ -194,6 +194,7 @@ class Transport(asyncio.Transport):
         self.client = ""  # at the client's end: its name in CONNECT
         self.process = ""  # at the client's end: the application process that opened it
         self.is_cut = False  # a partition separates the two ends
+        self.drops_writes = False  # its process is about to be killed
         self.out: Channel
         self.into: Channel
         self.other: Transport
@@ -210,10 +211,12 @@ class Transport(asyncio.Transport):
         if self.other.is_lost and not self.out.silent:
             self.reset()  # the other end is gone and answers with a reset
             return
-        self.out.send(bytes(data))
         if self.server and self._network.request_watchers and not _is_keep_alive(bytes(data)):
             for watch in self._network.request_watchers:
-                watch(self.process)
+                watch(self)
+        if self.drops_writes:
+            return
+        self.out.send(bytes(data))
         if not self._full and self.out.in_flight > limits.LINK_WINDOW_BYTES:
             self._full = True
             self._protocol.pause_writing()

@@ -3,25 +3,31 @@
 A request takes about a millisecond, so a fault at a random time nearly always hits an idle system.
 An aimed fault waits for one of these events instead:
 
-    request      a client sends data, other than a keep-alive
-    election     a server becomes the leader of a group
-    snapshot     a follower discards its log, as it does to receive a snapshot
-    membership   a server appends a membership change
+    on request       a client has sent data, other than a keep-alive
+    before request   a client is about to send such data, which is lost; only for a kill
+    on election      a server becomes the leader of a group
+    on snapshot      a follower discards its log, as it does to receive a snapshot
+    on membership    a server appends a membership change
 """
 
 import asyncio
+import itertools
 from contextlib import suppress
 from typing import Literal, TypeAlias
 
 from kvcore.sim.simulation import Simulation
+from kvcore.sim.transport import Transport
 from kvcore.trace import Trace
 
-Trigger: TypeAlias = Literal["request", "election", "snapshot", "membership"]
+Trigger: TypeAlias = Literal[
+    "on request", "before request", "on election", "on snapshot", "on membership"
+]
+REQUEST_TRIGGERS: tuple[Trigger, ...] = ("on request", "before request")
 
 _RECORDS: dict[Trigger, tuple[str, str, str]] = {  # the kind, a field and its value
-    "election": ("role", "role", "leader"),
-    "snapshot": ("reset", "cause", "wipe"),
-    "membership": ("entry", "text", "members"),
+    "on election": ("role", "role", "leader"),
+    "on snapshot": ("reset", "cause", "wipe"),
+    "on membership": ("entry", "text", "members"),
 }
 
 
@@ -33,10 +39,13 @@ async def wait_for_trigger(
     `source` limits requests to one application process, and the other events to one group.
     """
     events = asyncio.Semaphore(0)
+    request_numbers = itertools.count(1)
 
-    def on_request(process: str) -> None:
-        if trigger == "request" and source in ("", process):
+    def on_request(transport: Transport) -> None:
+        if trigger in REQUEST_TRIGGERS and source in ("", transport.process):
             events.release()
+            if trigger == "before request" and next(request_numbers) >= count:
+                transport.drops_writes = True  # the kill follows at the same virtual time
 
     def on_record(record: Trace) -> None:
         kind, field, value = _RECORDS.get(trigger, ("", "", ""))

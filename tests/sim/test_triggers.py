@@ -10,6 +10,7 @@ from kvcore import limits
 from kvcore.sim.nemesis import Nemesis, read_faults
 from kvcore.sim.simulation import Simulation
 from kvcore.testing import find_failure
+from kvcore.testing.run import run_scenario
 
 
 async def send_two_requests(_simulation, js):
@@ -61,6 +62,23 @@ def test_fault_waits_for_its_trigger(trigger, cause, expected_seconds, monkeypat
     with Simulation(servers=3) as simulation:
         loop = simulation.loop
         simulation.run(main())
+
+
+@pytest.mark.parametrize(("trigger", "revision"), [("before request 2", 1), ("on request 2", 2)])
+def test_kill_comes_before_or_after_the_request_is_sent(trigger, revision):
+    async def main():
+        kv = await (await nats.connect()).jetstream().key_value("b")
+        await asyncio.sleep(2)
+        for _ in range(3):
+            await kv.put("k", b"")
+
+    async def scenario(sim):
+        kv = await (await sim.connect()).jetstream().create_key_value(bucket="b")
+        sim.spawn(main)
+        await sim.inject_faults(seconds=4)
+        assert (await kv.get("k")).revision == revision
+
+    assert run_scenario(scenario, 1, faults=f"app-kill app1 at 1 for 1 {trigger}").error is None
 
 
 async def transfer(kv):
