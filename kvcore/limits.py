@@ -104,6 +104,7 @@ INPUT_PER_ITERATION_BYTES = 1 * MIB  # bounds an iteration so that heartbeats ar
 INPUT_CHUNK_BYTES = 6 * KIB  # larger client input is processed and answered in chunks
 UNSYNCED_INPUT_BYTES = 8 * MIB  # client reads pause while more than this awaits an fsync
 SYNC_INTERVAL_NS: Nanos = 2 * MINUTE_NS  # of `--sync interval`: nats-server's default
+GC_SLOW_NS: Nanos = 5 * MILLISECOND_NS  # CPU time of a garbage collection that freezes survivors
 
 # Consensus, and the links between servers. About 20 times faster than NATS's timers.
 HEARTBEAT_NS: Nanos = 50 * MILLISECOND_NS

@@ -29,6 +29,7 @@ from kvcore.node.node import Node
 from kvcore.server import flags, process
 from kvcore.server.admin import Admin
 from kvcore.server.driver import Driver, DriverOptions, SystemClock
+from kvcore.server.gc_pauses import limit_gc_pauses
 from kvcore.server.listener import (
     Connection,
     Listener,
@@ -176,6 +177,7 @@ class Server:
         server_log.info(f"  Name:     {config.server_name}")
         server_log.info(f"  ID:       {config.server_id}")
         self._warn_if_unauthenticated(config)
+        limit_gc_pauses()
         self._stores = open_engines(settings, server_log)
         node, self._driver = self._make_driver(config)
         if http is not None:

@@ -302,6 +302,12 @@ class Group(Generic[C, O]):
         else:
             self._new_reads.append(callback)
 
+    def drop_reads(self) -> None:
+        """Discard the waiting reads without calling their callbacks."""
+        self._new_reads.clear()
+        self._pending_reads.clear()
+        self._confirmed_reads.clear()
+
     def receive(self, peer: str, data: bytes) -> None:
         """Process a Raft message from a peer.
 

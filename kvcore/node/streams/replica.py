@@ -10,6 +10,7 @@ unsubscribes and discards them. Its uncommitted proposals get no reply: they may
 error could be wrong.
 """
 
+import weakref
 from collections.abc import Callable
 from typing import Protocol, TypeAlias
 
@@ -124,7 +125,8 @@ class StreamReplica:
         self._deferred_replies: list[tuple[str, Outcome]] = []  # each waits for the named consumer
         self._inherited_outcomes: list[Outcome] = []  # from earlier terms, not yet replied to
         self._subscriptions: list[InternalSubscription] = []
-        self._consumer_subjects = ConsumerSubjects(self, clock, broker)
+        # A cycle would keep a deleted stream in memory forever (`server/gc_pauses.py`).
+        self._consumer_subjects = ConsumerSubjects(weakref.proxy(self), clock, broker)
         self._follower_reads = FollowerReads(group, stream, config, broker, api.direct, requests)
         self._deletions: dict[str, int] = {}  # log index of each pending consumer deletion
         self._resets: list[Delivery] = []  # sent to watchers once another server leads
