@@ -1,12 +1,13 @@
 """The server publishes on a client's behalf only where that client's permissions allow."""
 
+import json
+
 import pytest
 
 from kvcore.limits import MINUTE_NS
 from kvcore.nats.permissions import Permissions, Responses, Rule
 from kvcore.node.config import User
 from kvcore.node.io import ClientConnected, ClientData
-from kvcore.node.routing.request_permissions import find_targets
 from tests.support.node_harness import NodeHarness, bucket_config
 
 READER = Permissions(
@@ -15,11 +16,14 @@ READER = Permissions(
 )
 CREATOR = Permissions(publish=Rule(("$JS.API.>", "out.>")), subscribe=Rule(("_I.>",)))
 RESPONDER = Permissions(Rule(("$JS.API.>",)), Rule(("_I.>",)), Responses(-1, MINUTE_NS))
+DENIED = ("$KV.b.>", "$KV.ä.>", "$JS.API.DIRECT.GET.KV_b.$KV.b.k", "$JS.API.*.*.KV_b.*.$KV.b.k")
 USERS = (
     User("root", "r"),
     User("reader", "r", READER),
     User("maker", "r", CREATOR),
     User("answerer", "r", RESPONDER),
+    User("outsider", "r", Permissions(Rule(deny=DENIED))),
+    User("publisher", "r", Permissions(subscribe=Rule(("_I.>",)))),
 )
 
 
@@ -29,7 +33,7 @@ def server():
     driver.sync()
     for conn, user in enumerate(USERS, start=1):
         driver.iterate(ClientConnected(conn, "127.0.0.1", conn))
-        hello = '{"verbose":false,"headers":true,"no_responders":true,"user":"%s","pass":"r"}'
+        hello = '{"verbose":false,"pedantic":false,"headers":true,"user":"%s","pass":"r"}'
         driver.iterate(ClientData(conn, b"CONNECT %b\r\n" % (hello % user.name).encode()))
         driver.iterate(ClientData(conn, b"SUB _I.> 1\r\n"))
         driver.take_output(conn)
@@ -40,7 +44,7 @@ def server():
     return driver
 
 
-ROOT, READ, MAKE, ANSWER = 1, 2, 3, 4
+ROOT, READ, MAKE, ANSWER, OUTSIDE, PUBLISH = range(1, 7)
 
 
 def is_denied(server, conn, how, subject):
@@ -51,7 +55,7 @@ def is_denied(server, conn, how, subject):
     )
 
 
-@pytest.mark.parametrize("reply", ["other.x", "_I.no.x", "$KV.b.k", "a.>"])
+@pytest.mark.parametrize("reply", ["other.x", "_I.no.x", "$KV.b.k", "a.>", "$JS.API.INFO"])
 def test_rejects_unauthorized_reply_subject(server, reply):
     server.publish("$JS.API.STREAM.INFO.KV_b", reply=reply, conn=READ)
     server.sync()
@@ -59,9 +63,10 @@ def test_rejects_unauthorized_reply_subject(server, reply):
     assert server.node.streams["KV_b"].last_seq == 1
 
 
-def test_publish_permission_allows_reply_subject(server):
-    server.publish("$JS.API.INFO", reply="$JS.API.INFO", conn=READ)
-    assert server.take_output(READ) == b""
+@pytest.mark.parametrize(("conn", "reply"), [(MAKE, "out.x"), (PUBLISH, "$JS.API.INFO")])
+def test_publish_permission_allows_reply_subject(server, conn, reply):
+    server.publish("$JS.API.INFO", reply=reply, conn=conn)
+    assert server.take_output(conn) == b""
 
 
 def test_read_only_user_can_read_and_watch(server):
@@ -75,10 +80,9 @@ def test_read_only_user_can_read_and_watch(server):
     assert b"new" in server.take_output(READ)
 
 
-@pytest.mark.parametrize("field", ["deliver_subject", "Deliver_Subject"])
 @pytest.mark.parametrize("subject", ["other.x", "_I.no.x", "$KV.b.k"])
-def test_rejects_unauthorized_deliver_subject(server, field, subject):
-    config = {field: subject, "ack_policy": "none"}
+def test_rejects_unauthorized_deliver_subject(server, subject):
+    config = {"deliver_subject": subject, "ack_policy": "none"}
     body = {"stream_name": "KV_b", "config": config}
     with pytest.raises(AssertionError, match="no answer"):
         server.request("$JS.API.CONSUMER.CREATE.KV_b", body, conn=READ)
@@ -129,14 +133,36 @@ def test_response_permission_allows_reply(server):
     assert b"yes" in server.take_output(ROOT)
 
 
-def test_finds_target_subjects_at_any_depth():
-    assert find_targets(b'{"a":[{"DELIVER_SUBJECT":"x"}],"deliver_subject":"y"}') == [
-        ("x", False),
-        ("y", False),
-    ]
-    assert find_targets(b'{"config":{"republish":{"src":">","Dest":"a.$1.b"}}}') == [
-        ("a.*.b", True)
-    ]
-    assert find_targets(b'{"dest":"x","deliver_subject":5,"republish":"x"}') == []
-    assert find_targets(b"no JSON") == []
-    assert find_targets(b"[" * 100_000) == []
+@pytest.mark.parametrize(
+    ("dest", "denied"),
+    [
+        ("$KV.{{\nwildcard(1)}}.k", "$KV.*.k"),
+        ("$KV.$0.k", "$KV.*.k"),
+        ("$KV.\udcc3\udca4.k", "$KV.ä.k"),  # the API reads these escapes as UTF-8
+        ("$JS.API.STREAM.CREATE.T", "$JS.API.STREAM.CREATE.T"),  # an unchecked request
+    ],
+)
+def test_checks_the_republish_destination_that_the_stream_would_use(server, dest, denied):
+    config = {"name": "S", "subjects": ["in.*"], "republish": {"src": "in.*", "dest": dest}}
+    server.publish("$JS.API.STREAM.CREATE.S", json.dumps(config).encode(), conn=OUTSIDE)
+    assert is_denied(server, OUTSIDE, "to", denied)
+
+
+@pytest.mark.parametrize("verb", ["DIRECT.GET.KV_b.$KV.b.*", "CONSUMER.CREATE.KV_b.c.$KV.b.>"])
+def test_wildcard_in_api_subject_does_not_reach_a_denied_key(server, verb):
+    server.publish(f"$JS.API.{verb}", conn=OUTSIDE)
+    assert is_denied(server, OUTSIDE, "to", f"$JS.API.{verb}")
+
+
+@pytest.mark.parametrize(
+    ("verb", "body"),
+    [
+        ("CONSUMER.CREATE.KV_b", {"stream_name": "KV_b", "config": {"Deliver_Subject": "x"}}),
+        ("CONSUMER.CREATE.KV_b", {"stream_name": "KV_b", "Config": {"deliver_subject": "x"}}),
+        ("STREAM.CREATE.S", {"name": "S", "Republish": {"dest": "x", "src": "S"}}),
+        ("STREAM.CREATE.S", {"name": "S", "republish": {"Dest": "x", "src": "S"}}),
+        ("STREAM.CREATE.S", {"name": "S", "republish": {"dest": "x.$1", "src": "S"}}),
+    ],
+)
+def test_api_rejects_targets_that_the_check_does_not_recognize(server, verb, body):
+    assert "error" in server.request(f"$JS.API.{verb}", body, conn=READ)

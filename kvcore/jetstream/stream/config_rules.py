@@ -249,7 +249,7 @@ def _normalize_republish(config: StreamConfig) -> StreamConfig:
     target = str(config.republish.get("dest") or "")
     if any(subjects.overlaps(target, subject) for subject in config.subjects):
         raise _config_error("stream configuration for republish destination forms a cycle")
-    if target and Transform.parse(source, target) is None:
+    if target and Transform.from_config(config.republish) is None:
         text = f"republish with transform from '{source}' to '{target}' not valid"
         raise _config_error(f"stream configuration for {text}")
     flag = {"headers_only": True} if config.republish.get("headers_only") else {}

@@ -26,7 +26,7 @@ def build_republished(config: StreamConfig, outcome: Outcome) -> Reply | None:
     message = outcome.message
     if settings is None or message is None:
         return None
-    transform = Transform.parse(str(settings.get("src") or ">"), str(settings.get("dest") or ""))
+    transform = Transform.from_config(settings)
     if transform is None or not subjects.matches(transform.source, message.subject):
         return None
     destination = transform.target(message.subject)

@@ -183,11 +183,7 @@ class Stream:
     def _set_config(self, config: StreamConfig) -> None:
         self.config = config
         self.origins = origins_of(config)
-        settings = config.subject_transform or {}
-        target = str(settings.get("dest") or "")
-        self._transform = (
-            Transform.parse(str(settings.get("src") or ">"), target) if target else None
-        )
+        self._transform = Transform.from_config(config.subject_transform or {})
 
     def _transform_subject(self, subject: str) -> str:
         transform = self._transform

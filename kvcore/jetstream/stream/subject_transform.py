@@ -11,6 +11,7 @@ The only supported mapping function is `wildcard`.
 """
 
 import re
+from collections.abc import Mapping
 
 from kvcore import limits
 from kvcore.nats import subject as subjects
@@ -51,6 +52,16 @@ class Transform(FrozenStruct):
             else:
                 parts.append(token)
         return cls(source, tuple(parts))
+
+    @classmethod
+    def from_config(cls, settings: Mapping[str, object]) -> "Transform | None":
+        """Parse `src` (all subjects if empty) and `dest`. Return None if invalid or disabled."""
+        return cls.parse(str(settings.get("src") or ">"), str(settings.get("dest") or ""))
+
+    @property
+    def target_pattern(self) -> str:
+        """A wildcard subject that matches every result of the transform."""
+        return ".".join("*" if isinstance(part, int) else part for part in self.parts)
 
     def apply(self, subject: str) -> str:
         """Transform a matching subject, or keep it if the result would be too long to store.

@@ -10,22 +10,26 @@ The second case covers inboxes, which most clients may subscribe to but not publ
 internal subscribers because a reply sent to a bucket's subject would be a write, and one sent to
 the API would be another request. A republish destination always needs publish permission.
 
-Field names are matched case-insensitively at any depth, and every match is checked. This happens
-before the request reaches the API, so the API doesn't deal with permissions.
+The server's own messages are not checked, so only a client that may publish anywhere can direct
+them to the API.
+
+The check precedes the API, which doesn't deal with permissions. It must read a request exactly as
+the API will, so it uses the same parsers, and treats a wildcard in an API subject as a pattern.
 
 nats-server checks none of these subjects; see docs/differences.md.
 """
 
-import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
-from kvcore.nats.json_text import Json, loads
+from kvcore.jetstream.documents import read_object
+from kvcore.jetstream.errors import ConfigError
+from kvcore.jetstream.stream.subject_transform import Transform
 from kvcore.nats.ops import Pub
 from kvcore.nats.permissions import PermissionChecker
 from kvcore.nats.session import Session
+from kvcore.nats.subject import has_wildcard, overlaps
 
 _API = "$JS.API."
-_TEMPLATE = re.compile(r"\{\{.*\}\}|\$\d+")  # a token that is substituted at publish time
 
 
 def is_permitted(session: Session, op: Pub, is_served: Callable[[str], bool]) -> bool:
@@ -40,60 +44,39 @@ def is_permitted(session: Session, op: Pub, is_served: Callable[[str], bool]) ->
         return True
     if op.reply and not _may_deliver_to(rights, op.reply, is_served):
         return session.deny_reply(op.reply)
-    if op.subject.startswith(_API) and (
-        subject := find_denied_target(rights, op.payload, is_served)
-    ):
+    if op.subject.startswith(_API) and (subject := _find_denied_subject(rights, op, is_served)):
         return session.deny_publish(subject)
     return True
 
 
-def find_denied_target(
-    rights: PermissionChecker, payload: bytes, is_served: Callable[[str], bool]
+def _find_denied_subject(
+    rights: PermissionChecker, op: Pub, is_served: Callable[[str], bool]
 ) -> str:
-    """Return the first target subject in a request that the client may not use, or ""."""
-    for subject, is_published in find_targets(payload):
-        if is_published:
-            is_allowed = rights.may_publish_all(subject)
-        else:
-            is_allowed = _may_deliver_to(rights, subject, is_served)
-        if not is_allowed:
-            return subject
+    """Return a subject in an API request that the client may not use, or ""."""
+    if has_wildcard(op.subject) and not rights.may_publish_all(op.subject):
+        return op.subject
+    try:
+        request = read_object(op.payload)
+    except ConfigError:
+        return ""  # the API rejects it too
+    config, republish = request.get("config"), request.get("republish")
+    deliver = config.get("deliver_subject") if isinstance(config, dict) else None
+    if deliver and isinstance(deliver, str) and not _may_deliver_to(rights, deliver, is_served):
+        return deliver
+    transform = Transform.from_config(republish) if isinstance(republish, dict) else None
+    if transform is not None and not _may_publish_to(rights, transform.target_pattern):
+        return transform.target_pattern
     return ""
+
+
+def _may_publish_to(rights: PermissionChecker, subject: str) -> bool:
+    return rights.may_publish_all(">" if overlaps(subject, f"{_API}>") else subject)
 
 
 def _may_deliver_to(
     rights: PermissionChecker, subject: str, is_served: Callable[[str], bool]
 ) -> bool:
-    if rights.may_publish_all(subject):
+    if _may_publish_to(rights, subject):
         return True
-    return rights.may_receive_all(subject) and not is_served(subject)
-
-
-def find_targets(payload: bytes) -> list[tuple[str, bool]]:
-    """Return a request's (target subject, is republished) pairs; none if it is invalid JSON."""
-    try:
-        document = loads(payload)
-    except (ValueError, RecursionError):
-        return []
-    return list(_walk_targets(document, republishes=False))
-
-
-def _walk_targets(value: Json, *, republishes: bool) -> Iterator[tuple[str, bool]]:
-    if isinstance(value, list):
-        for item in value:
-            yield from _walk_targets(item, republishes=republishes)
-    elif isinstance(value, dict):
-        for key, item in value.items():
-            name = key.casefold()
-            if not isinstance(item, str):
-                yield from _walk_targets(item, republishes=name == "republish")
-            elif item and name == "deliver_subject":
-                yield item, False
-            elif item and republishes and name == "dest":
-                yield _template_to_wildcard(item), True
-
-
-def _template_to_wildcard(destination: str) -> str:
-    """Return a wildcard subject that covers every expansion of a republish template."""
-    tokens = destination.split(".")
-    return ".".join("*" if _TEMPLATE.search(token) else token for token in tokens)
+    # The API may have no subscriber now, during an election, but have one when the reply is sent.
+    return rights.may_receive_all(subject) and not (subject.startswith(_API) or is_served(subject))
