@@ -38,6 +38,7 @@ AUTH_TIMEOUT_NS: Nanos = 2 * SECOND_NS
 TLS_TIMEOUT_NS: Nanos = 2 * SECOND_NS  # for a TLS handshake
 LOGIN_BYTES = 64 * KIB  # input buffered per unauthenticated client, plus one payload
 LOGINS_WAITING_BYTES = 64 * MIB  # input buffered for all unauthenticated clients
+LOGINS_OVERDUE_COUNT = 1024  # queued logins that may outlast the authentication timeout
 NONCE_BYTES = 11  # random bytes that a client with an nkey signs
 INTEREST_CACHE_COUNT = 8192  # publish subjects whose subscriptions are cached
 PERMISSION_CACHE_COUNT = 128  # subjects whose permission is cached, per connection

@@ -249,3 +249,25 @@ def test_input_buffered_for_pending_logins_is_bounded(monkeypatch):
         harness.broker.receive_data(conn, login, harness.now)
     harness.iterate()
     assert harness.closed == [1, 4, 5]
+
+
+@pytest.mark.parametrize(("overdue_count", "reply"), [(9, b"PONG"), (3, b"Timeout")])
+def test_time_in_the_login_queue_does_not_count_against_the_timeout(
+    monkeypatch, overdue_count, reply
+):
+    monkeypatch.setattr(limits, "LOGINS_OVERDUE_COUNT", overdue_count)
+    harness = BrokerHarness(users=(User("u", "good"),))
+    bad = b'CONNECT {"user":"u","pass":"bad"}\r\n'
+    good = b'CONNECT {"user":"u","pass":"good"}\r\nPING\r\n'
+    inputs = {1: bad, 2: bad, 3: bad, 4: bad, 5: b"CONN", 6: good, 7: b""}
+    for conn in inputs:
+        harness.connect(conn, b"")
+    for conn in range(1, 7):
+        harness.broker.receive_data(conn, inputs[conn], harness.now)
+    for _ in inputs:  # each check takes as long as the timeout
+        harness.iterate()
+        harness.now += limits.AUTH_TIMEOUT_NS
+        harness.broker.on_timer(harness.now)
+    assert reply in harness.take_output(6)
+    assert harness.closed.index(7) < harness.closed.index(3), "a silent client doesn't wait"
+    assert harness.take_output(5) == harness.take_output(7) == b"-ERR 'Authentication Timeout'\r\n"

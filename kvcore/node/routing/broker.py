@@ -98,6 +98,7 @@ class Broker:
         self._keepalive = Keepalive(config)
         self._pending_logins: dict[int, bytes] = {}  # input buffered until the credential check
         self._pending_login_bytes = 0
+        self._overdue_logins: dict[int, None] = {}  # still queued when their timeout expired
         self._has_checked_secret = False  # in this event-loop iteration
         self._dirty: list[Session] = []
         self._closes: list[int] = []
@@ -170,6 +171,21 @@ class Broker:
             self._pending_login_bytes -= len(data)
             if conn in self.clients:
                 self._process_input(self.clients[conn], data)
+            if conn in self._overdue_logins:
+                del self._overdue_logins[conn]
+                if conn in self.clients and self.clients[conn].needs_auth:
+                    self._close_with_error(self.clients[conn], AUTHENTICATION_TIMEOUT)
+
+    def _on_auth_timeout(self, client: Client) -> None:
+        """Close the connection, unless its input is queued: that delay is the server's.
+
+        A queued client gets a single turn, so it can't stay by sending a byte at a time.
+        """
+        may_wait = len(self._overdue_logins) < limits.LOGINS_OVERDUE_COUNT
+        if may_wait and client.conn in self._pending_logins:
+            self._overdue_logins[client.conn] = None
+        else:
+            self._close_with_error(client, AUTHENTICATION_TIMEOUT)
 
     def _process_input(self, client: Client, data: bytes) -> None:
         ops = client.parser.feed(data)
@@ -227,7 +243,7 @@ class Broker:
                 case KeepaliveAction.STALE:
                     self._close_with_error(client, STALE_CONNECTION)
                 case KeepaliveAction.AUTH_TIMEOUT:
-                    self._close_with_error(client, AUTHENTICATION_TIMEOUT)
+                    self._on_auth_timeout(client)
                 case KeepaliveAction.NOTHING:
                     pass
                 case never:
