@@ -71,6 +71,7 @@ AUDITS_WAITING_COUNT = 1024  # unanswered requests that the audit keeps
 BATCH_GET_COUNT = 1024
 CONSUMER_INACTIVE_NS: Nanos = 5 * SECOND_NS
 ACK_WAIT_NS: Nanos = 30 * SECOND_NS
+CONSUMER_TIMER_MIN_NS: Nanos = MILLISECOND_NS  # shorter ack waits and heartbeats would spin
 ACK_PENDING_COUNT = 1000  # unacknowledged deliveries of a consumer, by default
 PULLS_WAITING_COUNT = 512  # waiting pull requests of a consumer, by default
 PULL_WAIT_NS: Nanos = 30 * SECOND_NS  # default client timeout for a pull request

@@ -4,7 +4,7 @@ from typing import Annotated, TypeAlias, dataclass_transform
 
 from msgspec import Meta, Struct, field
 
-# Checked when a value is decoded. MessagePack itself sets the upper bound.
+# Checked when a value is decoded. MessagePack and `nats/json_text.py` set the upper bound.
 Uint64: TypeAlias = Annotated[int, Meta(ge=0)]
 
 

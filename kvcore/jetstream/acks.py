@@ -18,10 +18,10 @@ from kvcore.jetstream.documents import read_object
 from kvcore.jetstream.errors import ConfigError
 from kvcore.jetstream.go_format import parse_duration
 from kvcore.limits import Nanos
+from kvcore.nats.integers import INT64, UINT64, parse_integer
 from kvcore.structs import FrozenStruct
 
 _SUBJECT_TOKEN_COUNT = 9
-_INT64_MAX = (1 << 63) - 1
 
 
 class AckKind(Enum):
@@ -52,17 +52,11 @@ def read(subject: str, reply: str, payload: bytes) -> Acknowledgment | None:
     tokens = subject.split(".")
     if len(tokens) != _SUBJECT_TOKEN_COUNT:
         return None
-    seq, consumer_seq = _parse_number(tokens[5]), _parse_number(tokens[6])
+    count, seq, consumer_seq = (parse_integer(token, UINT64) or 0 for token in tokens[4:7])
     if not seq or not consumer_seq:
         return None
     kind, rest = _parse_kind(payload)
-    return Acknowledgment(tokens[3], kind, seq, consumer_seq, reply, rest, _parse_number(tokens[4]))
-
-
-def _parse_number(token: str) -> int:
-    if not token.isascii() or not token.isdigit() or len(token) > 19:
-        return 0
-    return min(int(token), _INT64_MAX)
+    return Acknowledgment(tokens[3], kind, seq, consumer_seq, reply, rest, count)
 
 
 def _parse_kind(payload: bytes) -> tuple[AckKind, bytes]:
@@ -92,4 +86,4 @@ def parse_nak_delay(rest: bytes) -> Nanos | None:
         delay = read_object(text).get("delay") or 0
     except ConfigError:
         return None
-    return delay if type(delay) is int and abs(delay) <= _INT64_MAX else None
+    return delay if type(delay) is int and delay in INT64 else None

@@ -70,12 +70,6 @@ def parse_time(name: str, value: object) -> Nanos:
     return time
 
 
-def check_uint64(name: str, value: int) -> None:
-    """Raise `ConfigError` (10025) unless the value is a uint64. msgspec's bounds end at int64."""
-    if not 0 <= value < 2**64:
-        raise invalid_field(name, "an unsigned 64-bit integer")
-
-
 def invalid_field(name: str, expected: str) -> ConfigError:
     """Build error 10025 for a check that a schema cannot express."""
     return ConfigError(invalid_json(f"Expected {expected} for `{name}`"))

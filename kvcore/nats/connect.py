@@ -13,6 +13,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from kvcore.nats.integers import INT64
 from kvcore.nats.json_text import Json, loads
 from kvcore.structs import FrozenStruct, repr_without
 
@@ -36,7 +37,6 @@ _STORED_FIELDS: tuple[str, ...] = (
     "pass",
 )
 _STORED_FIELDS += ("auth_token", "nkey", "sig", "name", "lang", "version")
-_INT64 = 1 << 63
 
 
 class BadConnectError(ValueError):
@@ -86,5 +86,5 @@ def _validate_field(name: str, value: Json) -> None:
     expected_type = _TYPES[name]
     if not isinstance(value, expected_type) or (expected_type is int and isinstance(value, bool)):
         raise BadConnectError(f"{name} is not a {expected_type.__name__}")
-    if isinstance(value, int) and not -_INT64 <= value < _INT64:
+    if isinstance(value, int) and value not in INT64:
         raise BadConnectError(f"{name} is out of range")

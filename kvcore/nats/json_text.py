@@ -3,6 +3,9 @@
 Python's parser accepts `NaN`, and its nesting limit depends on the caller's stack depth. To behave
 the same everywhere, this module rejects such constants and checks a fixed depth limit first.
 
+An integer beyond 64 bits becomes a float, which every integer field rejects. As in Go, it is not an
+error in a field that is ignored.
+
 Invalid UTF-8 is decoded with replacement characters, as in nats-server.
 """
 
@@ -11,11 +14,13 @@ import re
 from typing import TypeAlias
 
 from kvcore import limits
+from kvcore.nats.integers import INT64, UINT64, parse_integer
 
 Json: TypeAlias = bool | int | float | str | list["Json"] | dict[str, "Json"] | None
 
 # A JSON string. An unterminated one matches the rest of the text without backtracking.
 _STRING = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
+_ANY_64_BITS = range(INT64.start, UINT64.stop)
 
 
 def loads(raw: bytes, depth_max: int = limits.JSON_DEPTH_COUNT) -> Json:
@@ -23,7 +28,7 @@ def loads(raw: bytes, depth_max: int = limits.JSON_DEPTH_COUNT) -> Json:
     text = raw.decode("utf-8", "replace")
     if text.count("[") + text.count("{") > depth_max and _nesting_depth(text) > depth_max:
         raise ValueError(f"nested deeper than {depth_max}")
-    value: Json = json.loads(text, parse_constant=_reject_constant)
+    value: Json = json.loads(text, parse_int=_parse_number, parse_constant=_reject_constant)
     return value
 
 
@@ -33,6 +38,11 @@ def _nesting_depth(text: str) -> int:
         depth += 1 if bracket in "[{" else -1
         deepest = max(deepest, depth)
     return deepest
+
+
+def _parse_number(text: str) -> int | float:
+    number = parse_integer(text, _ANY_64_BITS)
+    return float(text) if number is None else number
 
 
 def _reject_constant(name: str) -> Json:

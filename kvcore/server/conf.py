@@ -29,6 +29,7 @@ from msgspec import Struct
 from kvcore import limits
 from kvcore.jetstream.go_format import parse_duration
 from kvcore.limits import Nanos
+from kvcore.nats.integers import INT64
 from kvcore.server.secrets import is_hash
 from kvcore.structs import FrozenStruct
 
@@ -115,7 +116,8 @@ def parse_size(text: str) -> int | None:
     unit = match[2].lower()
     if unit and unit not in _SIZES:
         return None
-    return int(match[1]) * _SIZES.get(unit, 1)
+    size = int(match[1]) * _SIZES.get(unit, 1)
+    return size if size in INT64 else None
 
 
 def read_switch(text: str) -> bool | None:

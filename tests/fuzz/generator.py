@@ -27,6 +27,7 @@ STREAMED = (
         b"$JS.FC.KV_fuzz.c.x",
     ),
     *(b"$JS.ACK.KV_fuzz.c.1.1.1.1.1", b"$SYS.REQ.USER.INFO", b"$JS.API.STREAM.MSG.DELETE.KV_fuzz"),
+    *(b"$SYS.REQ.SERVER.PING.CONNZ", b"$SYS.REQ.SERVER.PING.SUBSZ", b"$SYS.REQ.SERVER.PING.JSZ"),
 )
 BODIES = (
     *(b"", b"hello", b"{}", b"null", b"[]", b"[" * 200, b'{"a":' * 100, b"\x00\xff" * 9, b"1e999"),
@@ -40,6 +41,12 @@ BODIES = (
     b'{"multi_last":["$KV.fuzz.>"]}',
     '{"ä":"\\ud800"}'.encode(),
 )
+NUMERIC_BODIES = (
+    *(b'{"offset":%d}', b'{"offset":%d,"streams":true}', b'{"limit":%d,"subscriptions":true}'),
+    *(b'{"seq":%d}', b'{"keep":%d}', b'{"seq":1,"batch":%d}', b'{"name":"F1","first_seq":%d}'),
+)
+LARGE = (2**31 - 1, 2**32, 2**63 - 2, 2**63 - 1, 2**63 - 1, 2**63 - 1)  # valid in most fields
+EXTREMES = (*LARGE, 1, 0, -1, -(2**63), -(2**63) - 1, 2**63, 2**64 - 1, 2**64, 10**19 - 1, 10**400)
 NUMBERS = (
     *(
         b"0",
@@ -122,7 +129,8 @@ class Generator:
     def framed(self) -> bytes:
         """Return a correctly framed message whose subject, header and body may be malformed."""
         r = self.random
-        body = self._pick(BODIES)
+        extreme = self._pick(NUMERIC_BODIES) % r.choice(EXTREMES)
+        body = extreme if r.random() < 0.3 else self._pick(BODIES)
         for _ in range(r.randint(0, 2)):
             body = self._mutate(body)
         subject = self._pick(STREAMED) if r.random() < 0.8 else self._pick((b"a", b"a.b"))

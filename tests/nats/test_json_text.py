@@ -26,5 +26,10 @@ def test_rejects_invalid_json(text: bytes) -> None:
         loads(text)
 
 
+def test_integer_beyond_64_bits_becomes_a_float() -> None:
+    numbers = loads(b"[%d,%d,%d,%d,%b]" % (-(2**63), 2**64 - 1, -(2**63) - 1, 2**64, b"9" * 5000))
+    assert [type(number) for number in numbers] == [int, int, float, float, float]
+
+
 def test_replaces_invalid_utf8() -> None:
     assert loads(b'"\xff"') == "\ufffd"

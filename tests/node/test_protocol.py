@@ -43,7 +43,7 @@ ME = build_hello(NodeConfig("a", "ID", tags=("x:1",), cluster=ClusterConfig("C",
 
 EXAMPLES: list[protocol.Frame] = [
     ME,
-    replace(ME, is_fresh=False, founders=("a", "b"), is_lame_duck=True, max_memory=2**70),
+    replace(ME, is_fresh=False, founders=("a", "b"), is_lame_duck=True, max_memory=2**63 - 1),
     replace(
         ME, is_returning=True, is_removed=True, nonmembers=("b",), as_of=(2, 7), cluster_id="1f"
     ),
@@ -71,7 +71,7 @@ EXAMPLES: list[protocol.Frame] = [
     StreamsQuery(7, ("a", "b")),
     StreamsReply(7, {"a": {"config": {"name": "a"}, "n": [1, None, 1.5]}}),
     StreamsReply(7, {"\udcff": {"max_bytes": 2**70}}),
-    StreamsReply(7, {}, {"streams": 2, "memory": 0, "reserved_storage": 3 * 2**63}),
+    StreamsReply(7, {}, {"streams": 2, "memory": 0, "reserved_storage": 2**63 - 1}),
     CopyRequest(2, 1, Origin("", "k", ("a.>", "b"), (), 3, 4), "life", 5, 6, 7),
     CopyRequest(2, 1, Origin("", ""), "", 0, 0, 1),
     CopyReply(

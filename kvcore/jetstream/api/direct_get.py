@@ -24,27 +24,23 @@ from kvcore.jetstream.go_format import rfc3339
 from kvcore.jetstream.stream.config import StreamConfig
 from kvcore.jetstream.stream.records import StoredMessage
 from kvcore.jetstream.stream.stream import Stream
-from kvcore.jetstream.validation import (
-    Int64,
-    StrictStruct,
-    check_uint64,
-    validate,
-)
+from kvcore.jetstream.validation import Int64, StrictStruct, validate
 from kvcore.limits import Nanos
 from kvcore.nats.subject import has_wildcard
+from kvcore.structs import Uint64
 
 
 class GetRequest(StrictStruct):
     """The body of a get request. 0, "" and None mean that a field is not set."""
 
-    seq: int = 0
+    seq: Uint64 = 0
     last_by_subj: str = ""
     next_by_subj: str = ""
     multi_last: tuple[str, ...] = ()
     batch: Int64 = 0
     max_bytes: Int64 = 0
     start_time: Nanos | None = None
-    up_to_seq: int = 0
+    up_to_seq: Uint64 = 0
     up_to_time: Nanos | None = None
     no_hdr: bool = False
 
@@ -68,10 +64,7 @@ def parse(payload: bytes, *, strict: bool = False) -> GetRequest:
         for name, value in read_object(payload).items()
         if strict or name in GetRequest.__struct_fields__
     }
-    request = validate(fields, GetRequest, times=("start_time", "up_to_time"))
-    check_uint64("seq", request.seq)
-    check_uint64("up_to_seq", request.up_to_seq)
-    return request
+    return validate(fields, GetRequest, times=("start_time", "up_to_time"))
 
 
 def direct_get(stream: Stream, reply: str, payload: bytes) -> Reply | ReplyBatch:

@@ -17,6 +17,7 @@ from kvcore.jetstream.stream.config import API_LEVEL
 from kvcore.jetstream.stream.records import StoredMessage
 from kvcore.jetstream.stream.stream import Stream
 from kvcore.limits import Nanos
+from kvcore.nats.integers import cap_total
 
 _TYPE_PREFIX = "io.nats.jetstream.api.v1."
 
@@ -58,7 +59,7 @@ def sum_usage(catalog: Catalog) -> dict[str, int]:
         reserved = max(0, stream.config.max_bytes)
         fields["reserved_memory" if in_memory else "reserved_storage"] += reserved
         fields["memory" if in_memory else "storage"] += stream.size_bytes
-    return fields
+    return {name: cap_total(total) for name, total in fields.items()}
 
 
 _USAGE_FIELDS = ("memory", "storage", "reserved_memory", "reserved_storage", "streams", "consumers")
@@ -71,7 +72,7 @@ def build_account_info(
     sums = dict.fromkeys(_USAGE_FIELDS, 0)
     for server_usage in usages:
         for name in _USAGE_FIELDS:
-            sums[name] += server_usage.get(name, 0)
+            sums[name] = cap_total(sums[name] + server_usage.get(name, 0))
     return {
         **sums,
         "limits": {

@@ -40,6 +40,7 @@ from kvcore.jetstream.validation import (
     parse_request,
 )
 from kvcore.limits import Nanos
+from kvcore.nats.integers import parse_integer
 from kvcore.structs import FrozenStruct
 
 _NEVER: Nanos = 1 << 63
@@ -260,8 +261,8 @@ def _parse_pull_request(reply: str, payload: bytes, now: Nanos) -> PullRequest:
     """Parse a pull request: JSON, a bare batch size, or an empty payload for one message."""
     text = payload.strip()
     if not text.startswith(b"{"):
-        number = text.decode("ascii", "replace")
-        return PullRequest(reply, int(number) if _is_number(number) else 1)
+        batch = parse_integer(text)
+        return PullRequest(reply, 1 if batch is None else batch)
     try:
         body = parse_request(text, _PullBody)
     except ConfigError as error:
@@ -269,6 +270,8 @@ def _parse_pull_request(reply: str, payload: bytes, now: Nanos) -> PullRequest:
     expires, heartbeat_interval = body.expires, max(body.idle_heartbeat, 0)
     if heartbeat_interval and 2 * heartbeat_interval > expires:
         raise BadRequestError("heartbeat value too large")
+    if heartbeat_interval:
+        heartbeat_interval = max(heartbeat_interval, limits.CONSUMER_TIMER_MIN_NS)
     return PullRequest(
         reply,
         body.batch,
@@ -278,7 +281,3 @@ def _parse_pull_request(reply: str, payload: bytes, now: Nanos) -> PullRequest:
         heartbeat_interval,
         now + heartbeat_interval if heartbeat_interval else _NEVER,
     )
-
-
-def _is_number(text: str) -> bool:
-    return text.removeprefix("-").isdigit() and len(text) < 20

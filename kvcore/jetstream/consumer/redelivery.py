@@ -11,7 +11,7 @@ skipped when they reach the top.
 from heapq import heapify, heappop, heappush
 
 from kvcore.jetstream.stream.consumer_config import ConsumerConfig
-from kvcore.limits import Nanos
+from kvcore.limits import CONSUMER_TIMER_MIN_NS, Nanos
 
 
 class Redelivery:
@@ -26,7 +26,8 @@ class Redelivery:
     def get_ack_wait(self, redeliveries: int) -> Nanos:
         """Return the ack timeout in nanoseconds after the given number of redeliveries."""
         backoff = self._config.backoff
-        return backoff[min(redeliveries, len(backoff) - 1)] if backoff else self._config.ack_wait
+        wait = backoff[min(redeliveries, len(backoff) - 1)] if backoff else self._config.ack_wait
+        return max(wait, CONSUMER_TIMER_MIN_NS)
 
     def start_timer(self, seq: int, redeliveries: int, now: Nanos) -> None:
         """Start or restart a message's ack timer, after a delivery or a +WPI."""

@@ -25,12 +25,11 @@ from kvcore.jetstream.validation import (
     Int32,
     Int64,
     StrictStruct,
-    check_uint64,
     invalid_field,
     parse_time,
     validate,
 )
-from kvcore.structs import FrozenStruct
+from kvcore.structs import FrozenStruct, Uint64
 
 JsonObject: TypeAlias = dict[str, object]
 
@@ -69,7 +68,7 @@ class StreamConfig(StrictStruct):
     mirror: JsonObject | None = None
     sources: tuple[JsonObject, ...] = ()
     compression: Literal["none", "s2"] = "none"
-    first_seq: int = 0
+    first_seq: Uint64 = 0
     subject_transform: JsonObject | None = None
     republish: JsonObject | None = None
     allow_direct: bool = False
@@ -160,7 +159,7 @@ class _SourceConsumerSchema(StrictStruct):
 
 class _SourceSchema(StrictStruct):
     name: str | None = None
-    opt_start_seq: int | None = None
+    opt_start_seq: Uint64 | None = None
     opt_start_time: str | None = None
     filter_subject: str | None = None
     subject_transforms: list[_TransformSchema | None] | None = None
@@ -168,7 +167,6 @@ class _SourceSchema(StrictStruct):
     consumer: _SourceConsumerSchema | None = None
 
     def __post_init__(self) -> None:
-        check_uint64("opt_start_seq", self.opt_start_seq or 0)
         if self.opt_start_time is not None:
             parse_time("opt_start_time", self.opt_start_time)
 
@@ -238,7 +236,6 @@ def _normalize_field(name: str, value: object) -> object:
 def from_document(document: Mapping[str, object]) -> StreamConfig:
     """Build a configuration from normalized JSON fields, or raise `ConfigError` (10025)."""
     config = validate(document, StreamConfig)
-    check_uint64("first_seq", config.first_seq)
     metadata = {
         key: text for key, text in config.metadata.items() if key not in _RESPONSE_ONLY_KEYS
     }

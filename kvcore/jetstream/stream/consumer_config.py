@@ -26,9 +26,9 @@ from kvcore.jetstream.validation import (
     validate,
 )
 from kvcore.limits import Nanos
+from kvcore.nats.integers import parse_integer
 
 _SERVER_METADATA_PREFIX = "_nats."
-_MAX_DIGITS = 40  # bounds the cost of parsing an integer
 _TIME_FIELDS = ("opt_start_time", "pause_until")
 _NEVER_NEGATIVE = (
     "ack_wait", "idle_heartbeat", "inactive_threshold", "max_waiting", "max_batch", "max_expires",
@@ -182,8 +182,4 @@ def decode(stored: bytes) -> ConsumerConfig:
 
 def parse_percent(text: str) -> int | None:
     """Parse a `sample_freq` such as `10%` or `10`. Return None if it is invalid."""
-    digits = text.removesuffix("%")
-    unsigned = digits.removeprefix("+").removeprefix("-" if digits.startswith("-") else "")
-    if not unsigned.isascii() or not unsigned.isdigit() or len(unsigned) > _MAX_DIGITS:
-        return None
-    return int(digits) if abs(int(digits)) <= limits.SEQUENCE_MAX else None
+    return parse_integer(text.removesuffix("%"))

@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from kvcore.jetstream.go_format import parse_duration
 from kvcore.limits import SECOND_NS
+from kvcore.nats.integers import UINT64, parse_integer
 
 EXPECTED_STREAM = b"Nats-Expected-Stream"
 EXPECTED_LAST_SEQ = b"Nats-Expected-Last-Sequence"
@@ -23,7 +24,7 @@ KV_OPERATION = b"KV-Operation"
 HeaderMap: TypeAlias = Mapping[bytes, bytes]
 NO_HEADERS: HeaderMap = {}
 NEVER = -1  # the TTL of a message that never expires
-_MAX_SEQ = 1 << 64
+_TTL_SECONDS = range(10**18)  # nats-server reads up to 18 digits
 
 
 def read_headers(block: bytes) -> HeaderMap:
@@ -43,10 +44,8 @@ def decode_value(value: bytes) -> str:
 
 def read_sequence(value: bytes) -> int:
     """Parse a sequence number. Return -1, which matches no sequence, if it is invalid."""
-    if not value.isdigit() or len(value) > 20:
-        return -1
-    number = int(value)
-    return number if number < _MAX_SEQ else -1
+    number = parse_integer(value, UINT64)
+    return -1 if number is None else number
 
 
 def read_ttl(value: bytes) -> int | None:
@@ -62,4 +61,4 @@ def read_ttl(value: bytes) -> int | None:
     duration = parse_duration(decode_value(value))
     if duration is not None:
         return duration // SECOND_NS if duration >= SECOND_NS else None
-    return int(value) if value.isdigit() and len(value) <= 18 else None
+    return parse_integer(value, _TTL_SECONDS)

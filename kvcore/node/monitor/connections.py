@@ -84,7 +84,7 @@ class ConnectionReports:
         budget = _SubscriptionBudget()
         rows = [
             self._describe_connection(client, now, query, budget)
-            for client in islice(selected, offset, offset + limit)
+            for client in list(selected)[offset : offset + limit]
         ]
         return {
             "server_id": self._config.server_id,

@@ -8,22 +8,20 @@ that not every server supports. A value of the wrong type is rejected.
 Options about accounts, gateways and MQTT are not supported.
 """
 
-import re
 from collections.abc import Iterable, Mapping
 from typing import Final, TypeAlias
 
-from kvcore import limits
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.documents import get_json_type
 from kvcore.jetstream.go_format import rfc3339
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.nats import json_text
+from kvcore.nats.integers import INT64, parse_integer
 from kvcore.node.io import UsageMeasured
 from kvcore.structs import FrozenStruct
 
 QueryValue: TypeAlias = bool | int | str
 
-_NUMBER = re.compile(r"[+-]?[0-9]{1,18}")
 _TRUE = ("1", "t", "T", "TRUE", "true", "True")
 _FALSE = ("0", "f", "F", "FALSE", "false", "False")
 _STATES = ("open", "closed", "all")
@@ -118,7 +116,7 @@ class MonitorQuery(FrozenStruct):
 
     @property
     def offset(self) -> int:
-        """The index of the first item on the requested page."""
+        """The index of the page's first item. Use it in a slice: it is too large for `islice`."""
         return max(0, self.number("offset"))
 
     def limit(self, maximum: int) -> int:
@@ -156,9 +154,9 @@ def _parse_option(field: QueryOption, text: str) -> QueryValue:
                 raise MonitorQueryError(f"{field.http} must be true or false, not {text!r}")
             return text in _TRUE
         case int():
-            if not _NUMBER.fullmatch(text):
+            if (number := parse_integer(text)) is None:
                 raise MonitorQueryError(f"{field.http} must be a number, not {text!r}")
-            return int(text)
+            return number
         case _:
             return text
 
@@ -195,7 +193,7 @@ def from_json(endpoint: str, document: Mapping[str, json_text.Json]) -> MonitorQ
             continue
         if type(value) is not type(field.default):
             raise MonitorQueryError(f"{field.json} can't be a JSON {get_json_type(value)}")
-        if type(value) is int and abs(value) > limits.SEQUENCE_MAX:
+        if type(value) is int and value not in INT64:
             raise MonitorQueryError(f"{field.json} is out of range")
         assert isinstance(value, QueryValue)
         options[field.http] = value

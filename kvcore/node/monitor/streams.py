@@ -17,6 +17,7 @@ from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.go_format import rfc3339
 from kvcore.jetstream.stream.config import API_LEVEL
 from kvcore.limits import Nanos
+from kvcore.nats.integers import cap_total
 from kvcore.node.config import NodeConfig
 from kvcore.node.consensus.group import MEMORY
 from kvcore.node.monitor.request import Document, MonitorQuery, format_time
@@ -89,8 +90,8 @@ class StreamReports:
         return {
             "memory": totals.memory,
             "storage": totals.storage,
-            "reserved_memory": totals.reserved_memory,
-            "reserved_storage": totals.reserved_storage,
+            "reserved_memory": cap_total(totals.reserved_memory),
+            "reserved_storage": cap_total(totals.reserved_storage),
             "accounts": 1,
             "ha_assets": self._count_ha_assets(),
             "api": {"level": API_LEVEL, "total": api.total, "errors": api.errors},
@@ -155,7 +156,7 @@ class StreamReports:
         with_config = query.flag("config")
         names = sorted(replica.name for replica in self._replicas)
         rows: list[Document] = []
-        for name in islice(names, offset, offset + limit):
+        for name in names[offset : offset + limit]:
             if budget <= 0:
                 break
             replica = self._replicas.get(name)

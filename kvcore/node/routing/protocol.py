@@ -35,7 +35,6 @@ _HEAD = struct.Struct(">IB")
 _LENGTH_BYTES = 4
 _WHITESPACE = re.compile(r"[ \t\r\n]")
 _COUNT_MAX = 2 * limits.SEQUENCE_MAX  # a stream may start at SEQUENCE_MAX and grow from there
-_USAGE_MAX = 1 << 128  # a sum of 64-bit limits, one per stream
 
 
 class FrameError(ValueError):
@@ -318,7 +317,7 @@ def _validate(frame: Frame) -> None:
         case Hello():
             _validate_hello(frame)
         case StreamsReply(usage=usage) if usage:
-            _validate_counts(*usage.values(), maximum=_USAGE_MAX)
+            _validate_counts(*usage.values())
         case CopyRequest():
             _validate_counts(frame.origin.start_seq, frame.after, frame.ahead)
         case CopyReply():
@@ -347,6 +346,6 @@ def _validate_slice(chunk: OriginBatch) -> None:
         previous_seq = message.seq
 
 
-def _validate_counts(*counts: int, maximum: int = _COUNT_MAX) -> None:
-    if not all(0 <= count <= maximum for count in counts):
+def _validate_counts(*counts: int) -> None:
+    if not all(0 <= count <= _COUNT_MAX for count in counts):
         raise FrameError("sequence or count is out of range")
