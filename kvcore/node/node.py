@@ -41,6 +41,7 @@ from random import Random
 from typing import assert_never
 
 from kvcore.jetstream.api.api import Api
+from kvcore.jetstream.api.error_boundary import FAIL_FAST, ErrorBoundary
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.stream.stream import StorageBudget, Stream
 from kvcore.limits import Nanos
@@ -123,7 +124,7 @@ class Node:
     """One sans-I/O server, run by `server.Driver` or `sim.SimulatedHost`.
 
     `stores` holds the "file" and "memory" engines, and optionally "rocksdb". The node reads them;
-    only the driver writes to them.
+    only the driver writes to them. `boundary` decides whether it survives a bug in a read.
 
     Raises:
         StorageError: A store is inconsistent or belongs to another member.
@@ -136,7 +137,10 @@ class Node:
         rng: Random,
         now: Nanos,
         trace: Sink = ignore,
+        *,
+        boundary: ErrorBoundary = FAIL_FAST,
     ) -> None:
+        self._boundary = boundary
         self.config = config = match_config_to_stores(config, stores)
         self.clock = clock = Clock(now)
         self.rng = rng
@@ -163,7 +167,8 @@ class Node:
         self.replicas = StreamReplicas()
         self.view = view = self._build_view() if config.cluster and config.jetstream else None
         self.mirrors = Mirrors(clock, timers, self.routes, self.replicas, view)
-        self.api = Api(config.identity, LeaderCatalog(self.replicas, view, self.mirrors), rng)
+        catalog = LeaderCatalog(self.replicas, view, self.mirrors)
+        self.api = Api(config.identity, catalog, rng, boundary)
         actions = self._build_actions(view) if view else None
         self.requests = self._build_requests(actions)
         self.lifecycle = self._build_lifecycle(contexts)
@@ -171,7 +176,7 @@ class Node:
 
         self.usage = UsageMeter()
         self.monitor = self._build_monitor()
-        self.system_requests = SystemRequests(config, clock, self.broker, self.monitor)
+        self.system_requests = SystemRequests(config, clock, self.broker, self.monitor, boundary)
         if config.jetstream:
             self._start_meta_replica()
 
@@ -235,7 +240,8 @@ class Node:
         quorum_loss = QuorumLoss(
             clock, timers, self.routes, self.advisories, self.meta, self.replicas, view, leader
         )
-        replica_api = Api(self.config.identity, LeaderlessCatalog(self.replicas, view), self.rng)
+        catalog = LeaderlessCatalog(self.replicas, view)
+        replica_api = Api(self.config.identity, catalog, self.rng, self._boundary)
         leaderless = LeaderlessApi(
             clock, timers, self.broker, self.replies, view, self.api, replica_api, self.requests
         )

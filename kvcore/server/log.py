@@ -13,12 +13,16 @@ There is no size-based rotation. `SIGUSR1` reopens the file, for external log ro
 import os
 import sys
 import time
+import traceback
 from pathlib import Path
 from typing import TextIO
 
 from kvcore.limits import MICROSECOND_NS, SECOND_NS
 from kvcore.node.routing.clients import ACCOUNT
 from kvcore.trace import Trace
+
+FAILED_REQUEST = "a bug in kvcore failed a request"
+_FAILED_REQUEST_LENGTH = 300  # the exception may quote the request
 
 _LATENCY_WARNINGS = {
     "disk-latency": "The disk is slow: fsync takes {ms} ms, which delays writes and elections. "
@@ -37,6 +41,7 @@ class LogWriter:
         self._debug = debug
         self._prefix = f"[{os.getpid()}] "
         self._out = self._open()
+        self._logged_bugs: set[str] = set()
 
     def info(self, text: str) -> None:
         """Log a routine event."""
@@ -47,7 +52,7 @@ class LogWriter:
         self._write_line("WRN", text)
 
     def error(self, text: str) -> None:
-        """Log a failure that will be retried."""
+        """Log a failure that the server survives."""
         self._write_line("ERR", text)
 
     def fatal(self, text: str) -> None:
@@ -58,6 +63,15 @@ class LogWriter:
         """Log a message if debug logging (-D) is enabled."""
         if self._debug:
             self._write_line("DBG", text)
+
+    def log_failed_request(self, error: Exception) -> None:
+        """Log an exception in a read-only handler, with its traceback the first time."""
+        self.error(f"{FAILED_REQUEST}: {error!r}"[:_FAILED_REQUEST_LENGTH])
+        frames = "".join(traceback.format_tb(error.__traceback__))
+        if frames not in self._logged_bugs:  # a client can repeat the request
+            self._logged_bugs.add(frames)
+            for line in ("Traceback (please report it):", *frames.splitlines()):
+                self.error(line)
 
     def trace(self, record: Trace) -> None:
         """Log a raw trace record."""

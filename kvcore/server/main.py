@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from kvcore import __version__, limits
 from kvcore.custom_code import CustomCodeError
+from kvcore.jetstream.api.error_boundary import ErrorBoundary
 from kvcore.limits import SECOND_NS
 from kvcore.node.config import NodeConfig
 from kvcore.node.io import StopMode
@@ -125,6 +126,7 @@ class Server:
         self._settings = settings
         self._name = name
         self._log = log
+        self._boundary = ErrorBoundary(log.log_failed_request)
         self._exit_code = 0
         self._loop = new_event_loop()
         self._stop_requested: asyncio.Future[None] = self._loop.create_future()
@@ -261,6 +263,7 @@ class Server:
         self._monitoring = Monitoring(
             lambda query: driver.report(lambda now: node.report(query, now)),
             is_private=is_loopback(host),
+            boundary=self._boundary,
         )
         self._http = listener
         await listener.accept(self._monitoring.make_protocol)
@@ -275,7 +278,8 @@ class Server:
             else (*ALWAYS_LOGGED_KINDS, "stream-leader")
         )
         sink = self._log.trace if settings.trace else FilteredSink(self._log.log_event, kinds)
-        node = Node(config, self._stores, Random(os.urandom(8)), clock(), sink)
+        rng = Random(os.urandom(8))
+        node = Node(config, self._stores, rng, clock(), sink, boundary=self._boundary)
         if node.meta.cluster_id:
             member = node.config.server_name
             self._log.info(f"Running as member {member} of cluster {node.meta.cluster_id}")

@@ -26,6 +26,7 @@ from typing import cast
 from urllib.parse import parse_qsl
 
 from kvcore import limits
+from kvcore.jetstream.api.error_boundary import FAIL_FAST, INTERNAL_ERROR_TEXT, ErrorBoundary
 from kvcore.limits import SECOND_NS
 from kvcore.node.monitor.request import MonitorQuery, MonitorQueryError, Report, from_url
 from kvcore.structs import FrozenStruct
@@ -147,7 +148,10 @@ def encode_response(status: int, content_type: str, body: bytes, *, is_head: boo
 class Monitoring:
     """The state shared by all monitoring connections. See `parse` for `is_private`."""
 
-    def __init__(self, run_query: QueryHandler, *, is_private: bool) -> None:
+    def __init__(
+        self, run_query: QueryHandler, *, is_private: bool, boundary: ErrorBoundary = FAIL_FAST
+    ) -> None:
+        self.boundary = boundary
         self.run_query = run_query
         self.is_private = is_private
         self.connections: dict[MonitoringConnection, None] = {}
@@ -192,7 +196,7 @@ class MonitoringConnection(asyncio.Protocol):
             part, status = ("request line", 414) if is_line else ("header", 431)
             self._reject(HttpRequestError(status, f"{part} too long"))
         elif end:
-            self._respond(head)
+            self._run_guarded(lambda: self._respond(head))
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection open only if a response is in progress."""
@@ -208,6 +212,12 @@ class MonitoringConnection(asyncio.Protocol):
     def abort(self) -> None:
         """Close the connection immediately."""
         self._transport.abort()
+
+    def _run_guarded(self, step: Callable[[], None]) -> None:
+        with self._monitoring.boundary:
+            step()
+            return
+        self._reject(HttpRequestError(500, INTERNAL_ERROR_TEXT))
 
     def _respond(self, head: bytes) -> None:
         self._is_answered = True
@@ -236,7 +246,8 @@ class MonitoringConnection(asyncio.Protocol):
         chunks.append(chunk)
         if chunk:
             self._loop.call_soon(
-                lambda: self._encode_body(status, content_type, text, chunks, is_head=is_head)
+                self._run_guarded,
+                lambda: self._encode_body(status, content_type, text, chunks, is_head=is_head),
             )
         else:
             self._send(encode_response(status, content_type, b"".join(chunks), is_head=is_head))

@@ -4,7 +4,9 @@ import json
 import os
 import signal
 import socket
+import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from http.client import HTTPConnection, HTTPResponse
 
 import pytest
@@ -12,6 +14,7 @@ import pytest
 from kvcore import limits
 from kvcore.node.io import UsageMeasured
 from kvcore.node.monitor.request import Report
+from kvcore.server.log import FAILED_REQUEST
 from kvcore.server.monitoring import PATHS, HttpRequestError, parse
 from tests.support.raw_client import RawClient
 from tests.support.servers import ServerUnderTest, running
@@ -315,3 +318,28 @@ def test_monitoring_port_closes_on_shutdown() -> None:
         assert server.stop() == 0
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(("127.0.0.1", port))
+
+
+SERVE_WITH_BUGS = """
+import sys
+from kvcore.node.monitor.monitor import ServerMonitor
+from kvcore.server.main import serve
+ServerMonitor.leafz = lambda *_: 1 / 0
+ServerMonitor.gatewayz = lambda *_: {"late": [*range(10_000), object()]}
+sys.exit(serve(sys.argv[1:]))
+"""
+
+
+def test_bug_in_a_report_is_logged_and_answered_with_500() -> None:
+    stack, argv = ExitStack(), [sys.executable, "-c", SERVE_WITH_BUGS]
+    server = stack.enter_context(running("kvcore", "-m", "-1", argv=argv))
+    try:
+        paths = ("/leafz", "/leafz", "/gatewayz", "/varz")
+        assert [ask(server, path)[0].status for path in paths] == [500, 500, 500, 200]
+        with RawClient(server.port, CONNECT) as client:
+            assert b'"code":500' in client.request("$SYS.REQ.SERVER.PING.LEAFZ").payload
+    finally:
+        with pytest.raises(AssertionError, match=FAILED_REQUEST):  # other tests would notice
+            stack.close()
+    log = server.read_log()
+    assert (log.count(FAILED_REQUEST), log.count("Traceback")) == (4, 3)

@@ -11,6 +11,7 @@ that a test can look at the server between a write and its sync.
 import json
 from random import Random
 
+from kvcore.jetstream.api.error_boundary import FAIL_FAST
 from kvcore.limits import SECOND_NS
 from kvcore.node.config import NodeConfig
 from kvcore.node.io import ClientConnected, ClientData, Effects, Synced, TimerFired
@@ -26,11 +27,11 @@ CONNECT = (
 class NodeHarness:
     """A node on memory stores; `out` has what was written to each connection."""
 
-    def __init__(self, stores=None, **settings):
+    def __init__(self, stores=None, boundary=FAIL_FAST, **settings):
         self.stores = stores or {"file": MemoryStorage(), "memory": MemoryStorage()}
         self.now = START
         config = NodeConfig("n1", "ID", **settings)
-        self.node = Node(config, self.stores, Random(1), self.now)
+        self.node = Node(config, self.stores, Random(1), self.now, boundary=boundary)
         self.tickets = []
         self.out = {}
         self.iterations = []

@@ -14,6 +14,7 @@ import json
 from collections.abc import Callable
 from random import Random
 
+from kvcore.jetstream.api.error_boundary import FAIL_FAST
 from kvcore.limits import SECOND_NS
 from kvcore.node.config import ClusterConfig, NodeConfig
 from kvcore.node.io import (
@@ -73,9 +74,10 @@ class RouteHarness:
         """Start a server, reusing its stores if it ran before."""
         stores = self.stores.setdefault(name, {"file": MemoryStorage(), "memory": MemoryStorage()})
         options = {"cluster": self._cluster, "port": port, **self._settings, **settings}
+        boundary = options.pop("boundary", FAIL_FAST)
         config = NodeConfig(name, f"ID-{name}", **options)
         rng = Random(self.rng.random())
-        node = Node(config, stores, rng, self.now, self.records.append)
+        node = Node(config, stores, rng, self.now, self.records.append, boundary=boundary)
         self.nodes[name] = node
         self.iterate(name)
         return node

@@ -21,6 +21,7 @@ import psutil
 
 from kvcore.cluster.server_process import SERVE_COMMAND, ServerProcess
 from kvcore.cluster.watchdog import Watchdog
+from kvcore.server.log import FAILED_REQUEST
 from tests.support.require import program
 from tests.support.wait import eventually
 
@@ -134,10 +135,14 @@ def start(
 def running(
     kind: str, *flags: str, store: Path | None = None, **options: Any
 ) -> Iterator[ServerUnderTest]:
-    """Run a server during a `with` block, on a temporary store unless one is given."""
+    """Run a server during a `with` block, on a temporary store unless one is given.
+
+    The block fails if the server logged a bug in a request handler.
+    """
     with tempfile.TemporaryDirectory(prefix="kvcore-test-") as directory:
         server = start(kind, store or Path(directory) / "store", *flags, **options)
         try:
             yield server
         finally:
             server.kill()
+        assert FAILED_REQUEST not in server.read_log(), "\n".join(server.lines[-40:])

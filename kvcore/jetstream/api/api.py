@@ -18,9 +18,12 @@ from enum import Enum
 from random import Random
 from typing import assert_never
 
+from msgspec.structs import replace
+
 from kvcore.jetstream.actions import Action, Gather, Reply, ReplyBatch
 from kvcore.jetstream.api import cluster, consumers, responses, streams
 from kvcore.jetstream.api.direct_get import DirectGets, is_direct
+from kvcore.jetstream.api.error_boundary import FAIL_FAST, INTERNAL_ERROR_TEXT, ErrorBoundary
 from kvcore.jetstream.api.request import ApiHandler, Call, Catalog, Context, Fields, ServerIdentity
 from kvcore.jetstream.errors import (
     CONSUMER_NOT_FOUND,
@@ -50,6 +53,7 @@ from kvcore.nats.subject import matches
 from kvcore.structs import FrozenStruct
 
 _PREFIX = "$JS.API."
+_INTERNAL_ERROR = ApiError(500, 10051, INTERNAL_ERROR_TEXT)  # nats-server's general stream error
 
 # Command class name → response type.
 _RESPONSE_TYPES = {
@@ -144,9 +148,16 @@ _BY_PREFIX = {endpoint.prefix: endpoint for endpoint in _ENDPOINTS}
 class Api:
     """The JetStream API of one server. `rng` generates names for unnamed consumers."""
 
-    def __init__(self, identity: ServerIdentity, catalog: Catalog, rng: Random) -> None:
+    def __init__(
+        self,
+        identity: ServerIdentity,
+        catalog: Catalog,
+        rng: Random,
+        boundary: ErrorBoundary = FAIL_FAST,
+    ) -> None:
+        self._boundary = boundary
         self._context = Context(identity, catalog, rng)
-        self.direct = DirectGets(catalog)
+        self.direct = DirectGets(catalog, boundary)
 
     @property
     def total(self) -> int:
@@ -183,16 +194,26 @@ class Api:
             return []
         self._context.total += 1
         call = Call(endpoint.response_type, names, reply, payload, now)
-        try:
-            result = endpoint.handler(self._context, call)
-        except ConfigError as rejection:
-            action: Action = Reply(reply, self._reject(call.response_type, rejection.error))
-        else:
-            if isinstance(result, Action):
-                action = result
-            else:
-                action = Reply(reply, responses.encode_success(call.response_type, result))
+        action = self._run_handler(endpoint.handler, call)
         return [] if isinstance(action, Reply | ReplyBatch) and not reply else [action]
+
+    def _run_handler(self, handler: ApiHandler, call: Call) -> Action:
+        """Run a handler. All of them are read-only: a change is only returned as a proposal."""
+
+        def build_error(error: ApiError = _INTERNAL_ERROR) -> Reply:
+            return Reply(call.reply, self._reject(call.response_type, error))
+
+        with self._boundary:
+            try:
+                result = handler(self._context, call)
+            except ConfigError as rejection:
+                return build_error(rejection.error)
+            if isinstance(result, ReplyBatch):
+                return replace(result, parts=self._boundary.guard(result.parts, build_error))
+            if isinstance(result, Action):
+                return result
+            return Reply(call.reply, responses.encode_success(call.response_type, result))
+        return build_error()
 
     def respond_stream(self, name: str, outcome: Outcome, now: Nanos) -> bytes:
         """Build the response to an applied stream command that has a reply subject.
@@ -286,12 +307,18 @@ class Api:
 
     def list_streams(self, names: Iterable[str], now: Nanos) -> dict[str, Mapping[str, object]]:
         """Return the STREAM.LIST entries of the named streams that this server leads."""
-        led_streams = [name for name in names if self._context.catalog.stream(name) is not None]
-        return {name: streams.describe_stream(self._context, name, now) for name in led_streams}
+        entries = {}
+        for name in names:
+            with self._boundary:  # the response lists a stream that fails as missing
+                if self._context.catalog.stream(name) is not None:
+                    entries[name] = streams.describe_stream(self._context, name, now)
+        return entries
 
     def usage(self) -> dict[str, int]:
         """Return the resource usage of the streams that this server leads."""
-        return responses.sum_usage(self._context.catalog)
+        with self._boundary:
+            return responses.sum_usage(self._context.catalog)
+        return {}  # as if this server had not replied
 
     def build_gathered_response(
         self,
@@ -300,6 +327,16 @@ class Api:
         usages: Iterable[Mapping[str, int]],
     ) -> bytes:
         """Build an account info or stream list response from the servers that replied."""
+        with self._boundary:
+            return self._merge_replies(gather, stream_infos, usages)
+        return self._reject(gather.response_type, _INTERNAL_ERROR)
+
+    def _merge_replies(
+        self,
+        gather: Gather,
+        stream_infos: Mapping[str, Mapping[str, object]],
+        usages: Iterable[Mapping[str, int]],
+    ) -> bytes:
         context = self._context
         if gather.response_type == "account_info":
             body = responses.build_account_info(

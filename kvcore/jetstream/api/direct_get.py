@@ -11,12 +11,16 @@ unless the bucket allows reads from any replica (`node/streams/follower_reads.py
 """
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from kvcore import limits
 from kvcore.jetstream.actions import Action, Reply, ReplyBatch
 from kvcore.jetstream.api.cluster_info import ClusterView
+from kvcore.jetstream.api.error_boundary import ErrorBoundary
 from kvcore.jetstream.api.request import Catalog
 from kvcore.jetstream.documents import read_object
 from kvcore.jetstream.errors import ConfigError
@@ -212,6 +216,10 @@ def _build_status(reply: str, status: str) -> Reply:
     return Reply(reply, b"", f"NATS/1.0 {status}\r\n\r\n".encode())
 
 
+def _build_internal_error(reply: str) -> Reply:
+    return _build_status(reply, "500 Internal Server Error")
+
+
 def _encode_end_of_batch(pending: int, last: int) -> bytes:
     return b"NATS/1.0 204 EOB\r\nNats-Num-Pending: %d\r\nNats-Last-Sequence: %d\r\n\r\n" % (
         pending,
@@ -261,7 +269,8 @@ def _is_direct_mirror_of(origin: str, config: StreamConfig) -> bool:
 class DirectGets:
     """The direct get handler for the streams on one server."""
 
-    def __init__(self, catalog: Catalog) -> None:
+    def __init__(self, catalog: Catalog, boundary: ErrorBoundary) -> None:
+        self._boundary = boundary
         self._catalog = catalog
 
     def subscriptions(self, stream: Stream) -> list[str]:
@@ -332,9 +341,15 @@ class DirectGets:
         if not reply:
             return []
         key = subject.removeprefix(_DIRECT_GET_PREFIX).partition(".")[2]
-        if key:
-            return [direct_get_last(stream, reply, key, payload)]
-        return [direct_get(stream, reply, payload)]
+        with self._boundary:
+            if key:
+                return [direct_get_last(stream, reply, key, payload)]
+            action = direct_get(stream, reply, payload)
+            if isinstance(action, Reply):
+                return [action]
+            parts = self._boundary.guard(action.parts, partial(_build_internal_error, reply))
+            return [replace(action, parts=parts)]
+        return [_build_internal_error(reply)]
 
     def handle(self, subject: str, reply: str, payload: bytes) -> list[Action]:
         """Serve a direct get from a stream that this server leads."""

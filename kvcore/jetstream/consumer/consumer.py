@@ -79,6 +79,7 @@ class Consumer:
         self._pending = array("Q")
         self._search_results = array("Q")  # prepended to `_pending` when the search ends
         self._is_search_started = False
+        self._is_in_search_step = False
         creation_seq = stream.last_seq if last_seq is None else last_seq
         self._last_seq = creation_seq
         self._stream_seq = creation_seq
@@ -114,7 +115,11 @@ class Consumer:
         if not self._is_search_started:
             self._is_search_started = True
             self._scanned_seq = max(self.stream.last_seq, self._scanned_seq)
+        # After an exception, which a read-only request survives, a generator appears complete.
+        assert not self._is_in_search_step, "the search failed, so messages would be skipped"
+        self._is_in_search_step = True
         chunk = next(self._search, None)
+        self._is_in_search_step = False
         if chunk is not None:
             self._search_results.extend(chunk)
             return

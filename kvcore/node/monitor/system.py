@@ -17,6 +17,7 @@ Requests that change a server (KICK, RELOAD, LDM) and profiles are not supported
 
 from collections.abc import Mapping
 
+from kvcore.jetstream.api.error_boundary import INTERNAL_ERROR_TEXT, ErrorBoundary
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.documents import write
 from kvcore.nats.json_text import Json
@@ -51,8 +52,14 @@ class SystemRequests:
     """Serves client requests on the `$SYS.REQ` subjects."""
 
     def __init__(
-        self, config: NodeConfig, clock: Clock, broker: Broker, monitor: ServerMonitor
+        self,
+        config: NodeConfig,
+        clock: Clock,
+        broker: Broker,
+        monitor: ServerMonitor,
+        boundary: ErrorBoundary,
     ) -> None:
+        self._boundary = boundary
         self._config = config
         self._clock = clock
         self._broker = broker
@@ -66,30 +73,32 @@ class SystemRequests:
                 self._endpoints[f"$SYS.REQ.ACCOUNT.{target}.{suffix}"] = name
         for subject in self._endpoints:
             broker.subscribe(subject, self._on_request)
-        broker.subscribe(USER_INFO, self._on_user_info, is_local=True)
+        broker.subscribe(USER_INFO, self._on_request, is_local=True)
 
     def _on_request(self, message: Publication) -> None:
-        if not message.reply:
-            return
-        try:
-            body = parse_body(message.payload)
-            if not _matches_server(self._config, body):
-                return
-            response = self._build_reply(self._endpoints[message.subject], body)
-        except MonitorQueryError as error:
-            response = {"error": {"code": error.code, "description": str(error)}}
-        if self._endpoints[message.subject] != "idz":
-            response = {"server": _describe_server(self._config, self._clock), **response}
-        self._broker.publish(message.reply, "", None, write(response))
+        if message.reply and (payload := self._answer(message)) is not None:
+            self._broker.publish(message.reply, "", None, payload)
 
-    def _on_user_info(self, message: Publication) -> None:
-        if message.reply:
-            user = _describe_user(message.source) if message.source is not None else {}
-            document = {
-                "server": _describe_server(self._config, self._clock),
-                "data": user,
-            }
-            self._broker.publish(message.reply, "", None, write(document))
+    def _answer(self, message: Publication) -> bytes | None:
+        """Return the reply to a request, or None if its filters exclude this server."""
+        endpoint = self._endpoints.get(message.subject, "")
+        with self._boundary:
+            if message.subject == USER_INFO:
+                user = _describe_user(message.source) if message.source is not None else {}
+                return self._encode(endpoint, {"data": user})
+            try:
+                body = parse_body(message.payload)
+                if not _matches_server(self._config, body):
+                    return None
+                return self._encode(endpoint, self._build_reply(endpoint, body))
+            except MonitorQueryError as error:
+                return self._encode(endpoint, _describe_error(error.code, str(error)))
+        return self._encode(endpoint, _describe_error(500, INTERNAL_ERROR_TEXT))
+
+    def _encode(self, endpoint: str, response: Document) -> bytes:
+        if endpoint == "idz":
+            return write(response)
+        return write({"server": _describe_server(self._config, self._clock), **response})
 
     def _build_reply(self, endpoint: str, body: Mapping[str, Json]) -> Document:
         if endpoint == "statsz":
@@ -104,6 +113,10 @@ class SystemRequests:
         if endpoint == "healthz":
             return {"data": {**report.document, "status_code": report.status}}
         return {"data": report.document}
+
+
+def _describe_error(code: int, text: str) -> Document:
+    return {"error": {"code": code, "description": text}}
 
 
 def _describe_server(config: NodeConfig, clock: Clock) -> Document:
