@@ -5,7 +5,8 @@ event loop for about as long as an election timeout. The server therefore freeze
 any slow collection, and later collections skip them.
 
 Reference counting still frees a frozen object, unless it is part of a cycle. Whatever the server
-discards (connections, consumers, streams) must therefore be free of cycles by then.
+discards (connections, consumers, streams) must therefore be free of cycles by then. Without uvloop,
+a connection that is open during a freeze leaks about 1 KB, because asyncio's transport is a cycle.
 
 Freezing affects the whole process, so only `kvcore serve` does it, and an embedded server doesn't.
 """

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from tests.bench import lessons, report, simulator, workloads
+from tests.bench import lessons, pauses, report, simulator, workloads
 from tests.support.require import find
 
 ROOT = Path(__file__).parents[2]
@@ -47,6 +47,9 @@ async def measure_servers(section: str, options: argparse.Namespace) -> report.C
     if section == "operations":
         compare = partial(workloads.compare_servers, samples=options.samples, rounds=options.rounds)
         return await compare(replicas=1) | await compare(replicas=3)
+    if section == "pauses":
+        keys = max(options.keys)
+        return {f"{keys:,} keys": pauses.measure_load(keys) | pauses.measure_churn(keys)}
     measure = partial(workloads.measure_size, options.samples, options.rounds)
     if section == "keys":
         return {f"{count:,}": await measure(keys=count) for count in sorted(options.keys)}

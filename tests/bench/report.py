@@ -15,6 +15,7 @@ TITLES = {
     "operations": "Operations",
     "keys": "Keys (kvcore R1)",
     "buckets": "Buckets (kvcore R3)",
+    "pauses": "Pauses (kvcore R3)",
     "lessons": "Lessons",
     "simulator": "Simulator",
 }
@@ -78,7 +79,7 @@ def plot_scaling(panels: list[Axes], columns: Columns, xlabel: str) -> None:
 
 def save_figure(results: Results, path: Path) -> None:
     """Plot one row of panels per server section. The other sections appear only in the table."""
-    sections = [section for section in results if section not in ("lessons", "simulator")]
+    sections = [section for section in results if section in ("operations", "keys", "buckets")]
     if not sections:
         return
     with style.context("kvcore.viz.course"):

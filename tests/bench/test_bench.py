@@ -19,11 +19,11 @@ def test_separate_runs_update_their_own_sections_of_the_page(tmp_path):
     (docs / "benchmarks.md").write_text("Before\n\n| outdated |\n\nAfter\n")
     (docs / "benchmarks.json").write_text('{"lessons": {"slowest": {"outdated": 1}}}')
     options = "--update-page --samples 5 --rounds 1 --keys 10 --buckets 2 --lessons 01 --sections"
-    main([*options.split(), "operations", "keys"], tmp_path)
+    main([*options.split(), "operations", "keys", "pauses"], tmp_path)
     main([*options.split(), "buckets", "lessons", "simulator"], tmp_path)
 
     results = json.loads((docs / "benchmarks.json").read_text())
-    assert set(results) == {"operations", "keys", "buckets", "lessons", "simulator"}
+    assert set(results) == {"operations", "keys", "pauses", "buckets", "lessons", "simulator"}
     before, table, after = (docs / "benchmarks.md").read_text().split("\n\n")
     assert (before, after) == ("Before", "After\n")
     assert "outdated" not in table

@@ -38,7 +38,9 @@ Operation = Callable[[int], Awaitable[object]]
 
 
 @contextmanager
-def run_servers(kind: str, size: int, *, trace: bool = False) -> Iterator[ConfiguredCluster]:
+def run_servers(
+    kind: str, size: int, *, trace: bool = False, argv: Sequence[str] | None = None
+) -> Iterator[ConfiguredCluster]:
     """Run `size` servers. With `trace`, strace logs their fsync calls to `NAME.trace`."""
     with TemporaryDirectory(prefix="kvcore-bench-") as directory, ExitStack() as stack:
         cluster = ConfiguredCluster(kind, Path(directory), size)
@@ -48,7 +50,7 @@ def run_servers(kind: str, size: int, *, trace: bool = False) -> Iterator[Config
             cluster.configs[name] = config if size > 1 else config.partition("cluster {")[0]
             strace = ["strace", "-Dfqq", "--seccomp-bpf", "-e", "trace=fsync,fdatasync"]
             strace += ["-o", f"{directory}/{name}.trace", *command(kind)]
-            cluster.start(name, argv=strace if trace else None)
+            cluster.start(name, argv=strace if trace else argv)
         yield cluster
 
 
