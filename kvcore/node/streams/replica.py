@@ -125,7 +125,7 @@ class StreamReplica:
         self._deferred_replies: list[tuple[str, Outcome]] = []  # each waits for the named consumer
         self._inherited_outcomes: list[Outcome] = []  # from earlier terms, not yet replied to
         self._subscriptions: list[InternalSubscription] = []
-        # A cycle would keep a deleted stream in memory forever (`server/gc_pauses.py`).
+        # A cycle would keep a removed replica in memory forever (`server/gc_pauses.py`).
         self._consumer_subjects = ConsumerSubjects(weakref.proxy(self), clock, broker)
         self._follower_reads = FollowerReads(group, stream, config, broker, api.direct, requests)
         self._deletions: dict[str, int] = {}  # log index of each pending consumer deletion
