@@ -55,11 +55,11 @@ def measure_load(keys: int) -> Metrics:
 
 
 def churn(server: ServerUnderTest, keys: int) -> None:
-    """Fill a new bucket, connect 200 watchers, and discard them all."""
+    """Fill a new bucket, connect up to 200 watchers, and discard them all."""
     with RawClient(server.port, CONNECT) as admin:
         admin.api("STREAM.CREATE.KV_c", {"name": "KV_c", "subjects": ["$KV.c.>"]})
         put_keys(server.port, "c", range(keys))
-        clients = [RawClient(server.port, CONNECT) for _ in range(200)]
+        clients = [RawClient(server.port, CONNECT) for _ in range(min(keys, 200))]
         for number, client in enumerate(clients):
             config = {"deliver_subject": f"d{number}", "filter_subject": "$KV.c.none"}
             client.send(b"SUB d%d 1\r\n" % number)
@@ -75,7 +75,7 @@ def measure_churn(keys: int) -> Metrics:
     with run_servers("kvcore", 1) as cluster:
         server, sizes = cluster.running["n1"], []
         for _ in range(CHURN_ROUNDS):
-            churn(server, keys // CHURN_ROUNDS)
+            churn(server, max(keys // CHURN_ROUNDS, 1))
             sizes.append(server.rss() / 1e6)
     middle = CHURN_ROUNDS // 2
     return {
