@@ -38,6 +38,7 @@ AUTH_TIMEOUT_NS: Nanos = 2 * SECOND_NS
 TLS_TIMEOUT_NS: Nanos = 2 * SECOND_NS  # for a TLS handshake
 LOGIN_BYTES = 64 * KIB  # input buffered per unauthenticated client, plus one payload
 LOGINS_WAITING_BYTES = 64 * MIB  # input buffered for all unauthenticated clients
+LOGINS_OVERDUE_COUNT = 1024  # queued logins that may outlast the authentication timeout
 NONCE_BYTES = 11  # random bytes that a client with an nkey signs
 INTEREST_CACHE_COUNT = 8192  # publish subjects whose subscriptions are cached
 PERMISSION_CACHE_COUNT = 128  # subjects whose permission is cached, per connection
@@ -70,6 +71,7 @@ AUDITS_WAITING_COUNT = 1024  # unanswered requests that the audit keeps
 BATCH_GET_COUNT = 1024
 CONSUMER_INACTIVE_NS: Nanos = 5 * SECOND_NS
 ACK_WAIT_NS: Nanos = 30 * SECOND_NS
+CONSUMER_TIMER_MIN_NS: Nanos = MILLISECOND_NS  # shorter ack waits and heartbeats would spin
 ACK_PENDING_COUNT = 1000  # unacknowledged deliveries of a consumer, by default
 PULLS_WAITING_COUNT = 512  # waiting pull requests of a consumer, by default
 PULL_WAIT_NS: Nanos = 30 * SECOND_NS  # default client timeout for a pull request
@@ -104,6 +106,7 @@ INPUT_PER_ITERATION_BYTES = 1 * MIB  # bounds an iteration so that heartbeats ar
 INPUT_CHUNK_BYTES = 6 * KIB  # larger client input is processed and answered in chunks
 UNSYNCED_INPUT_BYTES = 8 * MIB  # client reads pause while more than this awaits an fsync
 SYNC_INTERVAL_NS: Nanos = 2 * MINUTE_NS  # of `--sync interval`: nats-server's default
+GC_SLOW_NS: Nanos = 5 * MILLISECOND_NS  # CPU time of a garbage collection that freezes survivors
 
 # Consensus, and the links between servers. About 20 times faster than NATS's timers.
 HEARTBEAT_NS: Nanos = 50 * MILLISECOND_NS

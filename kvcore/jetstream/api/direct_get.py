@@ -11,12 +11,16 @@ unless the bucket allows reads from any replica (`node/streams/follower_reads.py
 """
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from kvcore import limits
 from kvcore.jetstream.actions import Action, Reply, ReplyBatch
 from kvcore.jetstream.api.cluster_info import ClusterView
+from kvcore.jetstream.api.error_boundary import ErrorBoundary
 from kvcore.jetstream.api.request import Catalog
 from kvcore.jetstream.documents import read_object
 from kvcore.jetstream.errors import ConfigError
@@ -24,27 +28,23 @@ from kvcore.jetstream.go_format import rfc3339
 from kvcore.jetstream.stream.config import StreamConfig
 from kvcore.jetstream.stream.records import StoredMessage
 from kvcore.jetstream.stream.stream import Stream
-from kvcore.jetstream.validation import (
-    Int64,
-    StrictStruct,
-    check_uint64,
-    validate,
-)
+from kvcore.jetstream.validation import Int64, StrictStruct, validate
 from kvcore.limits import Nanos
 from kvcore.nats.subject import has_wildcard
+from kvcore.structs import Uint64
 
 
 class GetRequest(StrictStruct):
     """The body of a get request. 0, "" and None mean that a field is not set."""
 
-    seq: int = 0
+    seq: Uint64 = 0
     last_by_subj: str = ""
     next_by_subj: str = ""
     multi_last: tuple[str, ...] = ()
     batch: Int64 = 0
     max_bytes: Int64 = 0
     start_time: Nanos | None = None
-    up_to_seq: int = 0
+    up_to_seq: Uint64 = 0
     up_to_time: Nanos | None = None
     no_hdr: bool = False
 
@@ -68,10 +68,7 @@ def parse(payload: bytes, *, strict: bool = False) -> GetRequest:
         for name, value in read_object(payload).items()
         if strict or name in GetRequest.__struct_fields__
     }
-    request = validate(fields, GetRequest, times=("start_time", "up_to_time"))
-    check_uint64("seq", request.seq)
-    check_uint64("up_to_seq", request.up_to_seq)
-    return request
+    return validate(fields, GetRequest, times=("start_time", "up_to_time"))
 
 
 def direct_get(stream: Stream, reply: str, payload: bytes) -> Reply | ReplyBatch:
@@ -219,6 +216,10 @@ def _build_status(reply: str, status: str) -> Reply:
     return Reply(reply, b"", f"NATS/1.0 {status}\r\n\r\n".encode())
 
 
+def _build_internal_error(reply: str) -> Reply:
+    return _build_status(reply, "500 Internal Server Error")
+
+
 def _encode_end_of_batch(pending: int, last: int) -> bytes:
     return b"NATS/1.0 204 EOB\r\nNats-Num-Pending: %d\r\nNats-Last-Sequence: %d\r\n\r\n" % (
         pending,
@@ -268,7 +269,8 @@ def _is_direct_mirror_of(origin: str, config: StreamConfig) -> bool:
 class DirectGets:
     """The direct get handler for the streams on one server."""
 
-    def __init__(self, catalog: Catalog) -> None:
+    def __init__(self, catalog: Catalog, boundary: ErrorBoundary) -> None:
+        self._boundary = boundary
         self._catalog = catalog
 
     def subscriptions(self, stream: Stream) -> list[str]:
@@ -339,9 +341,15 @@ class DirectGets:
         if not reply:
             return []
         key = subject.removeprefix(_DIRECT_GET_PREFIX).partition(".")[2]
-        if key:
-            return [direct_get_last(stream, reply, key, payload)]
-        return [direct_get(stream, reply, payload)]
+        with self._boundary:
+            if key:
+                return [direct_get_last(stream, reply, key, payload)]
+            action = direct_get(stream, reply, payload)
+            if isinstance(action, Reply):
+                return [action]
+            parts = self._boundary.guard(action.parts, partial(_build_internal_error, reply))
+            return [replace(action, parts=parts)]
+        return [_build_internal_error(reply)]
 
     def handle(self, subject: str, reply: str, payload: bytes) -> list[Action]:
         """Serve a direct get from a stream that this server leads."""
