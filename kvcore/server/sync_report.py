@@ -115,6 +115,7 @@ class ReportedFiles:
         self.names = fs.names
         self.read = fs.read
         self.rewrite = fs.rewrite
+        self.overwrite = fs.overwrite
         self.sync_directory = fs.sync_directory
         self.free_bytes = fs.free_bytes
         self.close = fs.close

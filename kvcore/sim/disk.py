@@ -8,21 +8,25 @@ fsync. This file system models the cache and the disk separately. After a power 
   because pages are written in any order.
 - Preallocated space reads as zeros. An unsynced change of its size either survives or is lost.
 - Each create or remove since the last directory fsync either survives or is lost.
+- A file that is overwritten in place has its old contents, its new ones, or a mix of both.
 
 A seeded random generator decides what survives. `fail` injects an I/O error. As on Linux, the data
-of a failed fsync is lost even if the next fsync succeeds. `damage` corrupts stored bytes. A write
-that exceeds `capacity` stores as much as fits and then fails.
+of a failed fsync is lost even if the next fsync succeeds. `damage` and `damage_file` corrupt
+stored bytes. A write that exceeds `capacity` stores as much as fits and then fails.
 
 An fsync is instantaneous here; `process.py` adds its latency.
 """
 
 from errno import ENOSPC
 from random import Random
-from typing import TypeAlias
+from typing import Literal, TypeAlias, get_args
 
 from msgspec import Struct
 
 from kvcore.storage.base import StorageError
+
+DamageKind: TypeAlias = Literal["truncate", "zero", "flip", "delete"]
+DAMAGE_KINDS: tuple[DamageKind, ...] = get_args(DamageKind)
 
 
 class _Inode(Struct):
@@ -38,6 +42,7 @@ class _Inode(Struct):
     padded_length: int = 0  # preallocation: zeros follow the written bytes up to this length
     synced_padded_length: int = 0
     reserved_length: int = 0  # writes up to this length need no free space
+    is_overwritten: bool = False
 
     @property
     def used_bytes(self) -> int:
@@ -175,6 +180,13 @@ class SimulatedDisk:
         if start <= inode.lost[0] and inode.lost[1] <= start + len(data):
             inode.lost = (0, 0)
 
+    def overwrite(self, name: str, data: bytes) -> None:
+        """Replace the start of a file in the page cache, creating the file if needed."""
+        if name not in self._cached:
+            self._cached[name] = self._durable[name] = _Inode()  # a power cut may leave it empty
+        inode = self._cached[name]
+        inode.cache[: len(data)], inode.is_overwritten = data, True
+
     def remove(self, name: str) -> None:
         """Remove a file. A power cut before `sync_directory` may bring it back."""
         self._inode(name)
@@ -242,6 +254,22 @@ class SimulatedDisk:
         if offset < len(inode.disk):
             inode.disk[offset] ^= mask
 
+    def damage_file(self, name: str, kind: DamageKind, rng: Random) -> None:
+        """Apply `damage_bytes` to a file that is not open, on the disk and in the page cache."""
+        data = damage_bytes(self.read(name), kind, rng)
+        inode = None if data is None else _Inode(bytearray(data), bytearray(data))
+        self._pending = [change for change in self._pending if change[0] != name]
+        for names in (self._cached, self._durable):
+            _apply_change(names, (name, inode))
+
+    def damage_random_file(self, rng: Random) -> tuple[str, DamageKind]:
+        """Damage one file, usually a log, and return its name and the kind of damage."""
+        names = self.names()
+        name = rng.choices(names, [4 if name.startswith("log.") else 1 for name in names])[0]
+        kind = rng.choice(DAMAGE_KINDS)
+        self.damage_file(name, kind, rng)
+        return name, kind
+
     def pop_failure(self, call: str) -> OSError | None:
         """Remove and return the injected error for this call, if there is one."""
         return self._failures.pop(call, None)
@@ -249,6 +277,10 @@ class SimulatedDisk:
     def _draw_surviving_data(self, inode: _Inode) -> bytes:
         """Return the synced data plus a random, possibly torn, prefix of the unsynced data."""
         cache, disk, rng = bytes(inode.cache), bytes(inode.disk), self._rng
+        if inode.is_overwritten:
+            # A separate generator, so that this file does not affect which data a seed loses.
+            torn = cache[: len(cache) // 2] + disk[len(cache) // 2 :]
+            return Random(cache).choice((disk, cache, cache, torn))
         if not cache.startswith(disk):  # truncated, or lost by a failed fsync
             return disk
         rest = cache[len(disk) : rng.randint(len(disk), len(cache))]
@@ -269,6 +301,23 @@ class SimulatedDisk:
         error = self.pop_failure(call)
         if error is not None:
             raise error
+
+
+def damage_bytes(data: bytes, kind: DamageKind, rng: Random) -> bytes | None:
+    """Return a file's contents after damage at a random place, or None if it is deleted."""
+    if kind == "delete":
+        return None
+    written = len(data.rstrip(b"\0"))  # damage to preallocated space would test nothing
+    if not written:
+        return data[: len(data) // 2]
+    start = rng.randrange(written)
+    if kind == "flip":
+        return data[:start] + bytes([data[start] ^ 1 << rng.randrange(8)]) + data[start + 1 :]
+    start = rng.choice((0, start, start, max(start, written - 100)))
+    if kind == "truncate":
+        return data[:start]
+    end = rng.choice((rng.randint(start + 1, written), written))
+    return data[:start] + bytes(end - start) + data[end:]
 
 
 def _recover_padding(inode: _Inode) -> None:

@@ -5,6 +5,7 @@ updates memory. One `sync` makes all appended records durable, which enables gro
 replays the log files (`recovery.py`).
 
     log.00000007 ...  the log files, rotated by size
+    synced            the sync marker (`marker.py`): how many records are durable
     reserve           padding that is deleted when the disk fills up
     lock              held while a server uses the directory
 
@@ -34,7 +35,6 @@ regular fsync. `_syncing` is held during an fsync and during rotation.
 All values must fit in memory; see `docs/adr/0003-append-file.md` and ADR 0009.
 """
 
-import errno
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -43,7 +43,8 @@ from threading import Lock
 from kvcore import limits
 from kvcore.limits import KIB, Nanos
 from kvcore.storage.base import Batch, DiskFullError, Reader, StorageError
-from kvcore.storage.files import File, FileSystem
+from kvcore.storage.files import DISK_FULL_ERRNOS, File, FileSystem
+from kvcore.storage.marker import write_marker
 from kvcore.storage.memory import MemoryStorage, MemoryView
 from kvcore.storage.records import (
     HEADER_BYTES,
@@ -65,8 +66,7 @@ STEP_BYTES = 4 * KIB  # the minimum compacted per write
 EXTENSIONS_COUNT = 4  # approximate number of preallocation steps per log file
 SLICE_BYTES = 256 * KIB  # compacted per call of `run_maintenance`
 COPY_BYTES = 64 * KIB  # target size of a record written by compaction
-_DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
-_MARKER = encode_batch(Batch())
+_EMPTY_BODY = encode_batch(Batch())
 
 
 class _Write(FrozenStruct):
@@ -88,6 +88,7 @@ class AppendFile:
     """A log-structured `Storage` engine. Opening it runs crash recovery.
 
     `dropped` describes the torn tail that recovery discarded, or is "" if there was none.
+    `marker_warning` is set if the sync marker was invalid.
     `validate` sees the contents before any file is modified, and may raise `StorageError`.
     """
 
@@ -98,7 +99,7 @@ class AppendFile:
         *,
         validate: Callable[[Reader], None] | None = None,
     ) -> None:
-        self.dropped = ""
+        self.dropped = self.marker_warning = ""
         self._fs = fs
         self._floor_bytes = compact_floor_bytes
         self._live = MemoryStorage()
@@ -255,7 +256,7 @@ class AppendFile:
         try:
             self._log.write(data)
         except OSError as error:
-            if error.errno not in _DISK_FULL_ERRNOS:
+            if error.errno not in DISK_FULL_ERRNOS:
                 raise
             self._truncate_tail()
             return False
@@ -280,10 +281,10 @@ class AppendFile:
     def _sync(self) -> None:
         """Fsync the log, then remove compacted files. The caller holds `_syncing`."""
         with self._lock:
-            size, emptied = self._size, len(self._compacted)
+            size, records, emptied = self._size, self._records, len(self._compacted)
             needs_fsync = self._batch_end > self._synced
         if needs_fsync:
-            self._sync_file()
+            self._sync_file(records)
         with self._lock:
             if needs_fsync:
                 self._synced = size
@@ -291,14 +292,15 @@ class AppendFile:
             if self._size > (target if is_quiet else 2 * target):
                 self._rotate_log()
             elif needs_fsync and is_quiet:  # otherwise later records carry the synced offset
-                self._append(_MARKER)
+                self._append(_EMPTY_BODY)
         self._remove_compacted_files(emptied)
 
-    def _sync_file(self) -> None:
-        """Fsync the current log file and, the first time, its directory entry."""
+    def _sync_file(self, records: int) -> None:
+        """Fsync the log and, the first time, its directory entry. Then mark `records` as synced."""
         self._log.sync()
         if self._synced == 0:
             self._fs.sync_directory()
+        write_marker(self._fs, records)
 
     def _target_log_bytes(self) -> int:
         """Return the target log file size. Smaller files need less space to compact."""
@@ -308,7 +310,7 @@ class AppendFile:
         """Start a new log file, unless the disk is full. The caller holds both locks."""
         if self._size > self._synced or self._extended > self._size:
             self._truncate_tail()
-            self._sync_file()
+            self._sync_file(self._records)
             self._synced = self._size
         generation = self._generation + 1
         name, header = log_name(generation), encode_file_header(generation, self._records)
@@ -330,7 +332,7 @@ class AppendFile:
             file = self._fs.create(name)
             file.write(data)
         except OSError as error:
-            if error.errno not in _DISK_FULL_ERRNOS:
+            if error.errno not in DISK_FULL_ERRNOS:
                 raise
             if file is not None:
                 file.close()
@@ -399,9 +401,10 @@ class AppendFile:
         return bytes_read if is_stored else 0
 
     def _read_record_bodies(self, file: StoredFile) -> Iterator[bytes]:
-        reader = RecordReader(
-            self._fs.path(file.name), self._fs.read(file.name), torn_allowed=False
-        )
+        data = self._fs.read(file.name)
+        reader = RecordReader(self._fs.path(file.name), data, torn_allowed=False)
+        if len(data) < file.size:  # the keys in the lost records would not be copied
+            raise reader.corruption_error(len(data), f"it should have {file.size} bytes")
         reader.header(file.generation)
         return reader.bodies(file.first_record)
 
@@ -465,7 +468,7 @@ class AppendFile:
         recovery.run()
         if validate is not None:
             validate(self._live)
-        self.dropped = recovery.dropped
+        self.dropped, self.marker_warning = recovery.dropped, recovery.marker_warning
         self._older.extend(recovery.older)
         self._older_bytes = sum(file.size for file in recovery.older)
         self._generation, self._records = recovery.generation, recovery.records
@@ -480,6 +483,7 @@ class AppendFile:
         log.sync()
         self._synced = self._batch_end = self._size
         self._fs.sync_directory()
+        write_marker(self._fs, self._records)
         for name in recovery.obsolete_files:
             self._fs.remove(name)
         return log
@@ -523,5 +527,5 @@ class AppendFile:
         path = error.filename or self._fs.path(log_name(self._generation))
         return StorageError(
             f"{path}: {error.strerror or error}; "
-            "free disk space or repair the disk, then restart the server; synced data is safe"
+            "free disk space or repair the disk, then restart the server"
         )

@@ -94,3 +94,10 @@ class StorageError(Exception):
 
 class DiskFullError(StorageError):
     """The disk is full. Writes are queued in memory, readable but not yet durable."""
+
+
+class DamagedStoreError(StorageError):
+    """Synced data is missing or corrupt.
+
+    The message suggests no remedy, because the safe one depends on whether the server has peers.
+    """

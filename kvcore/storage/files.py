@@ -27,7 +27,9 @@ except ImportError:  # Windows
     HAS_FLOCK = False
 
 HAS_FALLOCATE = hasattr(os, "posix_fallocate")  # not on macOS, nor on Windows
+HAS_PWRITE = hasattr(os, "pwrite")  # not on Windows
 LOCK_NAME = "lock"
+DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 _CACHEABLE_FREE_BYTES = (
     4 * DISK_REPORT_MAX_BYTES
 )  # too much to fill before the cached value expires
@@ -77,6 +79,9 @@ class FileSystem(Protocol):
     def rewrite(self, name: str, start: int, data: bytes) -> None:
         """Overwrite a range with identical bytes, so that the next fsync covers it."""
 
+    def overwrite(self, name: str, data: bytes) -> None:
+        """Replace the start of a file that is never fsynced or removed, creating it if needed."""
+
     def remove(self, name: str) -> None:
         """Delete a file."""
 
@@ -103,6 +108,14 @@ class OsFile:
         written = os.write(self._fd, data)
         while written < len(data):
             written += os.write(self._fd, data[written:])
+
+    def overwrite(self, data: bytes) -> None:
+        """Write `data` at the start of the file."""
+        if HAS_PWRITE:  # one system call, so the sync thread waits for the GIL only once
+            os.pwrite(self._fd, data, 0)
+        else:
+            os.lseek(self._fd, 0, os.SEEK_SET)
+            self.write(data)
 
     def extend(self, length: int) -> None:
         """Preallocate file space. Errors are ignored, since a later write reports a full disk."""
@@ -138,6 +151,7 @@ class OsFileSystem:
     def __init__(self, directory: str | Path) -> None:
         self._directory = Path(directory)
         self._lock_fd = -1
+        self._overwritten: dict[str, OsFile] = {}  # kept open, because each fsync updates one
         self._free = 0  # cached free space, in bytes
         self._free_until = 0.0  # when the cached value expires
         self._prepare()
@@ -165,11 +179,11 @@ class OsFileSystem:
                 raise StorageError(
                     f"{self._directory} is in use by another server "
                     f"(it holds {self.path(LOCK_NAME)}); "
-                    "stop it, or choose another directory with -sd"
+                    "stop it, or give a new server its own directory with -sd"
                 ) from error
             raise StorageError(
                 f"can't write to the store directory {self._directory}: {error.strerror}; "
-                "choose another with -sd"
+                "fix that, or give a new server another with -sd"
             ) from error
 
     def names(self) -> list[str]:
@@ -195,6 +209,12 @@ class OsFileSystem:
         with (self._directory / name).open("r+b") as file:
             file.seek(start)
             file.write(data)
+
+    def overwrite(self, name: str, data: bytes) -> None:
+        """Replace the start of a file in place, creating it with mode 0600 if needed."""
+        if name not in self._overwritten:
+            self._overwritten[name] = self._open(name, os.O_CREAT)
+        self._overwritten[name].overwrite(data)
 
     def remove(self, name: str) -> None:
         """Delete a file."""
@@ -224,6 +244,8 @@ class OsFileSystem:
 
     def close(self) -> None:
         """Release the directory lock. Idempotent."""
+        while self._overwritten:
+            self._overwritten.popitem()[1].close()
         fd, self._lock_fd = self._lock_fd, -1
         if fd >= 0:
             os.close(fd)
@@ -242,12 +264,12 @@ class OsFileSystem:
         except OSError as error:
             raise StorageError(
                 f"can't create the store directory {directory}: {error.strerror}; "
-                "choose another with -sd"
+                "fix that, or give a new server another with -sd"
             ) from error
 
     def _open(self, name: str, extra_flags: int) -> OsFile:
-        flags = os.O_WRONLY | getattr(os, "O_NOFOLLOW", 0) | extra_flags
-        return OsFile(os.open(self.path(name), flags, 0o600))
+        flags = os.O_WRONLY | getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
+        return OsFile(os.open(self.path(name), flags | extra_flags, 0o600))
 
 
 def _create_directory(directory: Path) -> None:

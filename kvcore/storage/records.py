@@ -18,7 +18,7 @@ record stores how many bytes of its file were **synced** when it was written: if
 covers the invalid bytes, they are corrupt. Seeding the header checksum with the offset prevents a
 value that looks like a record from being parsed as one.
 
-Corruption is reported, never repaired.
+Damage to the end of a file also destroys these records; `marker.py` covers that case.
 """
 
 import struct
@@ -26,7 +26,7 @@ from collections.abc import Iterator
 from struct import pack, unpack_from
 from zlib import crc32
 
-from kvcore.storage.base import Batch, StorageError
+from kvcore.storage.base import Batch, DamagedStoreError, StorageError
 from kvcore.structs import FrozenStruct
 
 VERSION = 4  # covers the files and everything stored in them; other versions are rejected
@@ -157,8 +157,8 @@ class RecordReader:
             if version != VERSION:
                 raise StorageError(
                     f"{self.path} has format version {version}, and this kvcore reads only "
-                    f"version {VERSION}. Nothing was changed; use the kvcore that wrote it, or "
-                    "another store directory"
+                    f"version {VERSION}. Nothing was changed; run the kvcore that wrote it, and "
+                    "move the buckets to a new server with `kvcore copy`"
                 )
             if generation != expected_generation:
                 raise self.corruption_error(0, f"its header belongs to log file {generation}")
@@ -200,6 +200,17 @@ class RecordReader:
             self.end = offset + HEADER_BYTES + length
         return None
 
+    def salvage_batches(self) -> Iterator[Batch]:
+        """Yield the batch of every record whose checksums are valid, skipping any damage."""
+        offset = self._data.find(_MAGIC)
+        while offset >= 0:
+            if head := self._read_record_header(offset):
+                body = self._data[offset + HEADER_BYTES : offset + HEADER_BYTES + head[0]]
+                if len(body) == head[0] and crc32(body) == head[3]:
+                    yield self._decode(body)
+                    offset += HEADER_BYTES + len(body) - 1
+            offset = self._data.find(_MAGIC, offset + 1)
+
     def _decode(self, body: bytes) -> Batch:
         if len(body) == _OLDEST.size and body.startswith(_NO_BATCH):
             self.oldest = _OLDEST.unpack(body)[1]
@@ -230,10 +241,6 @@ class RecordReader:
                 )
             offset = self._data.find(_MAGIC, offset + 1)
 
-    def corruption_error(self, offset: int, reason: str) -> StorageError:
+    def corruption_error(self, offset: int, reason: str) -> DamagedStoreError:
         """Build the error that reports corruption at `offset`."""
-        return StorageError(
-            f"{self.path} is damaged at byte {offset}: {reason}. Nothing was changed; "
-            "restore the file from a backup, or move the store directory away to start empty "
-            "(a cluster member then recovers its replicas from its peers)"
-        )
+        return DamagedStoreError(f"{self.path} is damaged at byte {offset}: {reason}")

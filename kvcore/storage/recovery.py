@@ -3,15 +3,18 @@
 Log files are numbered, and only the oldest is ever removed, so a store is the consecutive run that
 ends with the newest file. A power cut can resurrect removed files. Those before a gap, or before
 the oldest file that a record names as needed, are obsolete. If the run starts after that file, data
-is missing and recovery fails.
+is missing and recovery fails. It also fails if the run ends before the sync marker (`marker.py`).
 
 Replaying an obsolete file is harmless if all later ones follow, because the last write wins.
 """
 
+from collections.abc import Iterator
+
 from msgspec import Struct
 
-from kvcore.storage.base import Batch, StorageError
+from kvcore.storage.base import Batch, DamagedStoreError
 from kvcore.storage.files import FileSystem
+from kvcore.storage.marker import check_marker
 from kvcore.storage.memory import MemoryStorage
 from kvcore.storage.records import RecordReader
 from kvcore.structs import FrozenStruct
@@ -49,13 +52,14 @@ class Recovery(Struct):
     end: int = 0
     synced_bytes: int = 0
     dropped: str = ""
+    marker_warning: str = ""
     _oldest: int = 0  # the oldest log file that a record names as still needed
 
     def run(self) -> None:
         """Replay all log files.
 
         Raises:
-            StorageError: A file is corrupt or missing.
+            DamagedStoreError: A file is corrupt or missing.
             OSError: A file can't be read.
         """
         names = self.fs.names()
@@ -66,9 +70,11 @@ class Recovery(Struct):
         for generation in range(first, self.generation + 1):
             if generation in logs:
                 self._read_log(generation, is_first=generation == first)
+        last = self.fs.path(log_name(self.generation))
         if first > max(self._oldest, 1):
             missing = self.fs.path(log_name(first - 1))
-            raise StorageError(f"{missing} is missing: restore the store from a backup")
+            raise DamagedStoreError(f"{missing} is missing, or {last} has lost its end")
+        self.marker_warning = check_marker(self.fs, self.records, f"{last} or its successor")
         for key in [key for key in self.generation_by_key if self.live.get(key) is None]:
             del self.generation_by_key[key]
         self.older = [file for file in self.older if file.generation >= self._oldest]
@@ -112,6 +118,12 @@ class Recovery(Struct):
     def _apply(self, batch: Batch, generation: int) -> None:
         self.live.write(batch)
         self.generation_by_key.update(dict.fromkeys([key for key, _ in batch.writes], generation))
+
+
+def salvage_logs(fs: FileSystem) -> Iterator[Batch]:
+    """Yield every readable batch of a damaged store, in order. They need not form a prefix."""
+    for name in map(log_name, _generations(fs.names())):
+        yield from RecordReader(name, fs.read(name), torn_allowed=True).salvage_batches()
 
 
 def _generations(names: list[str]) -> list[int]:

@@ -5,7 +5,7 @@ Full memtables are flushed to sorted files, and background compaction drops over
 Reads search from the newest data to the oldest.
 
     rocksdb/lock       held while a server uses the directory
-    rocksdb/promise    the sync marker: the sequence number that the last fsync covered
+    rocksdb/synced     the sync marker (`marker.py`): how many batches are durable
     rocksdb/db/*       RocksDB's own: *.log is the write-ahead log, *.sst the sorted files
     rocksdb/torn-*     an unreadable WAL tail; see `rocks_logs.py`
 
@@ -14,10 +14,11 @@ This module adds three things to RocksDB.
 **Surviving batches form a prefix.** When RocksDB rotates its WAL, the old file may be unsynced, so
 a power cut could leave a gap. The engine therefore triggers rotation itself, after an fsync.
 
-**Corruption is distinguished from a torn tail.** Point-in-time recovery stops at the first invalid
-record, so a flipped bit would silently drop all later writes. The sync marker records how far
-recovery must get. It is not fsynced, so after a power cut it is a lower bound. The check opens the
-store read-only, which leaves a corrupt store unchanged.
+**Lost batches are detected.** RocksDB silently skips whatever is missing from a WAL or from the end
+of its MANIFEST, and its sequence numbers don't reveal the gap. The engine therefore numbers the
+batches, and each one also stores the *span* of numbers in its WAL, under a reserved key. The latest
+spans must be contiguous and reach the sync marker. The check opens the store read-only, which
+leaves a damaged store unchanged. A table's checksums are verified when it is read.
 
 **Small ranges are deleted key by key.** Every read must consult each range tombstone, and frequent
 Raft log compaction would create thousands.
@@ -27,13 +28,14 @@ As in `appendfile.py`, a failed write or fsync is fatal, and `sync` may run in a
 
 import os
 import re
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from itertools import islice
+from contextlib import closing, suppress
+from itertools import islice, pairwise
 from pathlib import Path
 from struct import Struct
 from threading import Lock
 from types import TracebackType
-from zlib import crc32
 
 from rocksdict import (
     AccessType,
@@ -50,8 +52,9 @@ from rocksdict import (
 
 from kvcore import limits
 from kvcore.limits import MIB, ROCKS_CACHE_BYTES, ROCKS_FLUSH_BYTES, Nanos
-from kvcore.storage.base import Batch, StorageError
+from kvcore.storage.base import Batch, DamagedStoreError, StorageError
 from kvcore.storage.files import OsFileSystem
+from kvcore.storage.marker import MARKER, check_marker, write_marker
 from kvcore.storage.rocks_logs import quarantine_torn_wal_tails
 
 SLICE_KEYS = 256  # the number of keys that a view's scan reads ahead
@@ -59,8 +62,10 @@ POINT_DELETES_COUNT = 1000  # a range with more keys than this is deleted as a r
 MERGED_TABLES = 8  # the size of one compaction, in units of `flush_bytes`
 _WRITE_OVERHEAD_BYTES = 64  # memtable overhead per write
 _UNLIMITED_FILES = 1_000_000  # high enough to disable a trigger
-_SYNC_MARKER = Struct(">4sQI")
-_MAGIC = b"kvP\n"
+_SPAN = Struct(">QQB")  # a WAL's first and last batch number, and the index of its key
+# Reused in turn. They outnumber the WALs that can exist at once, and sort after all other keys.
+_SPAN_KEYS = tuple(b"\xff" * 16 + bytes([index]) for index in range(16))
+_DAMAGE = re.compile(r"Corruption|No such file|NotFound")  # in RocksDB's error messages
 
 Report = Callable[[Mapping[str, int]], None]
 
@@ -87,8 +92,10 @@ class _ErrorTranslator:
         if kind is Exception or isinstance(error, OSError):
             storage_error = StorageError(
                 f"{self._path}: {error}; "
-                "free disk space or repair the disk, then restart the server; synced data is safe"
+                "free disk space or repair the disk, then restart the server"
             )
+            if kind is Exception and _DAMAGE.search(str(error)):
+                storage_error = DamagedStoreError(f"{self._path} is damaged: {error}")
             if self._on_failure is not None:
                 self._on_failure(storage_error)
             raise storage_error from error
@@ -153,7 +160,7 @@ class Rocks:
     """A `Storage` engine backed by RocksDB. Opening it runs crash recovery.
 
     After each fsync, `report` receives the durable length in bytes of each WAL file, keyed by its
-    path relative to `directory`.
+    path relative to `directory`. `marker_warning` is set if the sync marker was invalid.
     """
 
     def __init__(
@@ -170,21 +177,22 @@ class Rocks:
         self._failure: StorageError | None = None
         self._closed = False
         self._views: dict[RocksView, None] = {}
-        self._written = self._durable = 0  # batches, since the start
+        self._written = self._durable = 0  # batches, since the store was created
         self._unflushed_bytes = 0
-        self._marker_fd = -1
+        self._span_first, self._span_index = 1, 0  # of the current WAL
         self._translate_errors = _ErrorTranslator(str(self._path))
         self._fail_on_error = _ErrorTranslator(str(self._path), self._record_failure)
         self._fs.lock()
         try:
             with self._translate_errors:
-                self._marker_fd = os.open(self._fs.path("promise"), os.O_RDWR | os.O_CREAT, 0o600)
-                quarantine_torn_wal_tails(self._path, Path(directory))
-                self._check_sync_marker()
+                with quarantine_torn_wal_tails(self._path, Path(directory)):
+                    self._recover_spans()
+                    self.marker_warning = check_marker(self._fs, self._written, str(self._path))
                 self._db = Rdict(str(self._path), _build_options(flush_bytes))
-                self._record_durable(self._lengths(), self._db.latest_sequence_number())
+                self._fs.sync_directory()  # RocksDB doesn't sync the entry of its own directory
+                self._record_durable(self._lengths(), self._written)
         except StorageError:
-            self._close_files()
+            self._fs.close()
             raise
 
     # -- reading ---------------------------------------------------------------------------
@@ -230,6 +238,8 @@ class Rocks:
                     delete(key)
                 else:
                     put(key, value)
+            span = _SPAN.pack(self._span_first, self._written + 1, self._span_index)
+            put(_SPAN_KEYS[self._span_index], span)
             self._unflushed_bytes += writes.size_in_bytes() + len(writes) * _WRITE_OVERHEAD_BYTES
             self._db.write(writes)
         self._written += 1
@@ -244,11 +254,9 @@ class Rocks:
             if written == self._durable:
                 return
             with self._fail_on_error:
-                # Another thread may write meanwhile. In this order the lengths cover the sequence.
-                sequence = self._db.latest_sequence_number()
-                lengths = self._lengths()
+                lengths = self._lengths()  # after `written`, as another thread may write meanwhile
                 self._db.flush_wal(sync=True)
-                self._record_durable(lengths, sequence)
+                self._record_durable(lengths, written)
             self._durable = written
 
     def available_bytes(self) -> int:
@@ -287,7 +295,7 @@ class Rocks:
                 with self._translate_errors:
                     self._db.close()  # flushes the memtable, which speeds up the next start
             finally:
-                self._close_files()
+                self._fs.close()
 
     # -- internals -------------------------------------------------------------------------
 
@@ -311,6 +319,11 @@ class Rocks:
         with self._fail_on_error:
             self._db.flush(wait=False)
         self._unflushed_bytes = 0
+        self._start_span()
+
+    def _start_span(self) -> None:
+        self._span_first = self._written + 1
+        self._span_index = (self._span_index + 1) % len(_SPAN_KEYS)
 
     def _lengths(self) -> dict[str, int]:
         """Return the current length of each WAL file, in bytes."""
@@ -325,39 +338,32 @@ class Rocks:
                     continue  # flushed and removed meanwhile
         return lengths
 
-    def _record_durable(self, lengths: Mapping[str, int], sequence: int) -> None:
+    def _record_durable(self, lengths: Mapping[str, int], batches: int) -> None:
         # Report first: an emulated power cut may truncate any byte that was not reported.
         self._report(lengths)
-        head = _SYNC_MARKER.pack(_MAGIC, sequence, 0)[:-4]
-        os.lseek(self._marker_fd, 0, os.SEEK_SET)
-        os.write(self._marker_fd, head + crc32(head).to_bytes(4, "big"))
+        write_marker(self._fs, batches)
 
-    def _check_sync_marker(self) -> None:
-        """Raise `StorageError`, without changing the store, if recovery loses synced writes."""
-        marker = os.read(self._marker_fd, _SYNC_MARKER.size)
-        if len(marker) < _SYNC_MARKER.size or crc32(marker[:-4]) != int.from_bytes(
-            marker[-4:], "big"
-        ):
-            return  # a new store, or a marker torn by a power cut
-        synced = _SYNC_MARKER.unpack(marker)[1]
+    def _recover_spans(self) -> None:
+        """Count the stored batches without changing the store, and raise if they have a gap."""
+        if not (self._path / "CURRENT").exists():
+            return  # a new store, unless the sync marker disagrees
         reader = Rdict(
             str(self._path),
             _build_options(self._flush_bytes),
             access_type=AccessType.read_only(error_if_log_file_exist=False),
         )
-        readable = reader.latest_sequence_number()
-        reader.close()
-        if readable < synced:
-            raise StorageError(
-                f"{self._path} is damaged: only {readable} of {synced} synced writes are "
-                "readable. Nothing was changed; restore the files from a backup, or move the "
-                "store directory away to start empty"
-            )
-
-    def _close_files(self) -> None:
-        if self._marker_fd >= 0:
-            os.close(self._marker_fd)
-        self._fs.close()
+        with closing(reader):
+            spans = sorted(_SPAN.unpack(value) for key in _SPAN_KEYS if (value := reader.get(key)))
+        if len(spans) < len(_SPAN_KEYS):
+            spans.insert(0, (0, 0, 0))  # no key was reused yet, so batch 1 must be there
+        for (_, last, _), (first, _, _) in pairwise(spans):
+            if first != last + 1:
+                raise DamagedStoreError(
+                    f"{self._path} is damaged: writes {last + 1} to {first - 1} are missing"
+                )
+        _, self._written, self._span_index = spans[-1]
+        self._durable = self._written
+        self._start_span()
 
     def _check_usable(self) -> None:
         if self._failure is not None:
@@ -367,6 +373,21 @@ class Rocks:
 
     def _record_failure(self, error: StorageError) -> None:
         self._failure = error
+
+
+def salvage_rocks(directory: Path) -> None:
+    """Make a copy of a store usable, by discarding any unreadable tables and WAL records."""
+    with suppress(DamagedStoreError), closing(Rocks(directory)) as store:
+        deque(store.scan(b"", _SPAN_KEYS[0]), maxlen=0)  # verifies every table
+        return
+    (directory / MARKER).unlink(missing_ok=True)
+    path, options = directory / "db", _build_options(ROCKS_FLUSH_BYTES)
+    with _ErrorTranslator(str(path)), quarantine_torn_wal_tails(path, directory):
+        (path / "CURRENT").unlink(missing_ok=True)
+        Rdict.repair(str(path), options)
+        with closing(Rdict(str(path), options)) as database:
+            for key in _SPAN_KEYS:
+                database.delete(key)
 
 
 def _build_options(flush_bytes: int) -> Options:

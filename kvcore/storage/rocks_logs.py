@@ -11,25 +11,27 @@ block.
 """
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+
+from kvcore.storage.base import DamagedStoreError
 
 _BLOCK = 32 * 1024
 _HEADER = 7  # checksum 4, length 2, kind 1
 _RECYCLABLE = {5, 6, 7, 8, 11, 131}  # full, first, middle, last, time-stamp size, predecessor
 
 
-def quarantine_torn_wal_tails(database: Path, aside: Path) -> list[str]:
+@contextmanager
+def quarantine_torn_wal_tails(database: Path, aside: Path) -> Iterator[None]:
     """Move WAL tails that would hang RocksDB to `torn-<log>` files in the directory `aside`.
 
-    Recovery would not read past them, and the caller then checks that no synced write is missing.
-
-    Returns:
-        The names of the truncated WAL files.
+    The block checks that no synced write is missing. If it finds damage, the tails are put back.
 
     Raises:
         OSError: A file can't be read or written.
     """
-    truncated = []
+    tails = {}
     for log in sorted(database.glob("*.log")):
         if not re.fullmatch(r"\d+\.log", log.name):
             continue
@@ -37,11 +39,18 @@ def quarantine_torn_wal_tails(database: Path, aside: Path) -> list[str]:
         end = _readable_length(data)
         if end == len(data):
             continue
-        (aside / f"torn-{log.name}").write_bytes(data[end:])
+        tails[log] = aside / f"torn-{log.name}"
+        tails[log].write_bytes(data[end:])
         with log.open("r+b") as file:
             file.truncate(end)
-        truncated.append(log.name)
-    return truncated
+    try:
+        yield
+    except DamagedStoreError:
+        for log, tail in tails.items():
+            with log.open("ab") as file:
+                file.write(tail.read_bytes())
+            tail.unlink()
+        raise
 
 
 def _readable_length(log: bytes) -> int:

@@ -237,6 +237,6 @@ def test_a_write_is_one_append_and_a_sync_is_one_sync():
     assert calls == ["write"]
     store.write(Batch([(b"k", b"v")]))
     store.sync()
-    assert calls == ["write", "write", "sync", "write"]  # the last write is the sync marker
+    assert calls == ["write", "write", "sync", "write"]  # the last write is an empty record
     store.sync()
     assert calls == ["write", "write", "sync", "write"]  # nothing new, nothing to sync

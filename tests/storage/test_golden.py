@@ -9,10 +9,12 @@ from random import Random
 
 import pytest
 
+from kvcore.sim.disk import SimulatedDisk
 from kvcore.storage import records
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, StorageError
 from kvcore.storage.files import OsFileSystem
+from kvcore.storage.marker import MARKER, write_marker
 from kvcore.storage.records import (
     encode_batch,
     encode_file_header,
@@ -73,6 +75,8 @@ def test_encoding_matches_format_version():
     assert encode_file_header(3, 9).hex() == (
         "6b76636f72650004000000000000000300000000000000092d89d838"
     )
+    write_marker(disk := SimulatedDisk(Random(1)), 9)
+    assert disk.read(MARKER).hex() == "00000000000000091cfe67cd"
     assert encode_oldest(7).hex() == "00000000000000000000000000000007"
     assert encode_record(body, 10, 28, 28).hex() == (
         "6b76520a00000028000000000000000a000000000000001c18c5ee2bbcd3448b"

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from kvcore.storage.base import Batch, StorageError
+from kvcore.storage.marker import MARKER
 from tests.support.require import require
 from tests.support.stores import (
     ALL,
@@ -17,6 +18,7 @@ from tests.support.stores import (
     check_store,
     contents,
     random_batch,
+    read_files,
     rocks_store,
 )
 from tests.support.wait import HANG_S, eventually
@@ -54,9 +56,9 @@ class _RotatesWithoutSync(rocks.Rocks):
 class _ReportsBeforeSync(rocks.Rocks):
     """Injected bug: report unsynced data as durable."""
 
-    def _record_durable(self, lengths, sequence):
+    def _record_durable(self, lengths, batches):
         later = dict.fromkeys(lengths, 0)
-        super()._record_durable(later, sequence)
+        super()._record_durable(later, batches)
 
 
 def test_power_cut_check_detects_injected_bug(tmp_path):
@@ -121,7 +123,7 @@ def make_unclosed_store(tmp_path, *, synced):
 def test_corrupt_synced_data_fails_open_without_changes(tmp_path):
     directory, disk = make_unclosed_store(tmp_path, synced=True)
     before = corrupt_wal(directory, 1000)
-    with pytest.raises(StorageError, match=r"damaged: only 8\d of 100 synced writes"):
+    with pytest.raises(StorageError, match=r"only 9\d of 100 synced writes"):
         disk.open()
     assert {path: path.read_bytes() for path in before} == before
     with pytest.raises(StorageError, match="damaged"):
@@ -180,12 +182,24 @@ def test_multi_block_records_are_not_treated_as_torn(tmp_path):
     store.close()
 
 
-def test_corrupt_durability_marker_is_ignored(tmp_path):
+def test_invalid_sync_marker_only_warns(tmp_path):
     directory, disk = make_unclosed_store(tmp_path, synced=True)
-    (directory / "promise").write_bytes(b"kvP\n" + bytes(12))
+    (directory / MARKER).write_bytes(bytes(12))
     store = disk.open()
     assert len(contents(store)) == 100
+    assert "missing or invalid" in store.marker_warning
     store.close()
+
+
+def test_refusal_puts_back_a_tail_that_resembles_a_recycled_log(tmp_path):
+    directory, disk = make_unclosed_store(tmp_path, synced=True)
+    log = max((directory / "db").glob("*.log"))
+    data = log.read_bytes()
+    log.write_bytes(data[:6] + b"\x05" + data[7:])  # one flipped bit in the first record's type
+    before = read_files(directory)
+    with pytest.raises(StorageError, match="only 0 of 100 synced writes"):
+        disk.open()
+    assert read_files(directory) == before
 
 
 @pytest.mark.slow

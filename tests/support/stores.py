@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from random import Random
 
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.disk import SimulatedDisk, damage_bytes
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, StorageError
 from kvcore.storage.files import OsFileSystem
@@ -61,6 +61,21 @@ def random_batch(rng, keys=40):
         value = None if rng.random() < 0.2 else rng.randbytes(rng.randrange(60))
         batch.writes.append((key(), value))
     return batch
+
+
+def read_files(directory):
+    """Return the contents of all files below a directory, by relative path."""
+    paths = sorted(path for path in directory.rglob("*") if path.is_file())
+    return {path.relative_to(directory).as_posix(): path.read_bytes() for path in paths}
+
+
+def damage_path(path, kind, rng):
+    """Damage a real file as `SimulatedDisk.damage_file` does."""
+    data = damage_bytes(path.read_bytes(), kind, rng)
+    if data is None:
+        path.unlink()
+    else:
+        path.write_bytes(data)
 
 
 class _FileSystemWrapper:
