@@ -12,12 +12,14 @@ A journal can only be replayed by the code that recorded it.
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Protocol, TypeAlias
 
 from kvcore import limits
 from kvcore.limits import Nanos
 from kvcore.node.io import ClientClosed, ClientConnected, ClientData
 from kvcore.sim.errors import NotSupportedError
+from kvcore.storage.base import StorageError
 from kvcore.structs import FrozenStruct
 
 ClientEvent: TypeAlias = ClientConnected | ClientData | ClientClosed
@@ -103,7 +105,8 @@ class Journal:
                     simulation.journal.append(entry)
                     simulation.hosts[host].replay(event)
                 case MethodCall(_, method, arguments):
-                    getattr(simulation, method)(*arguments)  # the method journals its own call
+                    with suppress(StorageError):  # a restart that was refused is refused again
+                        getattr(simulation, method)(*arguments)  # it journals its own call
         await _sleep_until(simulation, until)
         for replay_host in simulation.hosts.values():
             replay_host.end_replay()

@@ -26,6 +26,8 @@ server is chosen when the fault starts, and is usually the group's leader.
                  in a two-server cluster, which cannot elect a leader after losing a disk
     torn-crash   crashes a server, or cuts its power, between two effects of a loop iteration
     cold-start   like new-disk, but all servers stop, and the emptied one runs alone at first
+    damage-file  like new-disk, but truncates, zeroes, corrupts or deletes just one file; if the
+                 server then refuses to start, it gets an empty disk
     swap-stores  restarts two servers with each other's stores
     reuse-store  removes a server, and restarts another one with the removed member's store
     stray-store  restarts a server with the store of its namesake in another cluster
@@ -66,7 +68,7 @@ from kvcore.sim.disk import SimulatedDisk
 from kvcore.sim.host import HostState
 from kvcore.sim.simulation import Simulation
 from kvcore.sim.views import META, collect_group_names
-from kvcore.storage.base import StorageError
+from kvcore.storage.base import DamagedStoreError, StorageError
 from kvcore.structs import FrozenStruct
 
 FaultName: TypeAlias = Literal[
@@ -96,6 +98,7 @@ FaultName: TypeAlias = Literal[
     "stray-store",
     "stall-disks",
     "stall-links",
+    "damage-file",
 ]
 AppFaultName: TypeAlias = Literal[
     "app-kill", "app-terminate", "app-pause", "app-partition", "app-reset"
@@ -142,7 +145,7 @@ PARTIAL_FAULTS: Mapping[FaultName, int] = {  # partial partitions and slowdowns
     "slow-disk": 2,
 }
 _STOPS_LEADER: tuple[FaultName, ...] = ("crash", "power-cut", "isolate", "step-down")
-DATA_LOSS: tuple[FaultName, ...] = ("new-disk", "cold-start")
+DATA_LOSS: tuple[FaultName, ...] = ("new-disk", "cold-start", "damage-file")
 _WRONG_STORES = ("swap-stores", "reuse-store", "stray-store")
 _REMOVALS = ("remove", "reuse-store")
 _STALLS = ("stall-disks", "stall-links")
@@ -545,6 +548,9 @@ class Nemesis:
             self._change_clock(name, target, rng)
         elif name in ("disk", "slow-disk", "full-disk", "new-disk"):
             self._inject_disk_fault(name, target, rng)
+        elif name == "damage-file":
+            simulation.crash(target)
+            simulation.damage_file(target, rng.getrandbits(32))
         elif name == "power-cut":
             simulation.power_cut(target)
         elif name == "torn-crash":
@@ -642,7 +648,11 @@ class Nemesis:
             self.simulation.restart(name)
         except StorageError as error:
             is_disk_fault = isinstance(error.__cause__, OSError)  # restarted when that is undone
-            if host.has_own_disk and not is_disk_fault:
+            is_damaged = isinstance(error, DamagedStoreError) and name == self._emptied_server
+            if host.has_own_disk and is_damaged:
+                self.simulation.replace_disk(name)  # as the server advises
+                self._restart(name)
+            elif host.has_own_disk and not is_disk_fault:
                 raise
 
 

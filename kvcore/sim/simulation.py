@@ -590,6 +590,12 @@ class Simulation:
         host.note("bit-flip", file=file, offset=offset)
         host.disk.damage(file, offset, mask)
 
+    def damage_file(self, name: str, seed: int) -> None:
+        """Truncate, zero, corrupt or delete a random file of a server that is down."""
+        self._journal_call("damage_file", name, seed)
+        file, kind = self.host(name).disk.damage_random_file(Random(seed))
+        self.host(name).note("file-damaged", file=file, damage=kind)
+
     # Clock faults.
 
     def set_clock(self, name: str | None, seconds: float) -> None:

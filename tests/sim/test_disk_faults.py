@@ -11,8 +11,12 @@ import pytest
 
 from kvcore import limits
 from kvcore.sim.host import HostState
+from kvcore.sim.nemesis import read_faults
 from kvcore.sim.simulation import Simulation
+from kvcore.sim.workload import WorkloadConfig
+from kvcore.storage import recovery
 from kvcore.storage.base import StorageError
+from kvcore.verify.fault_run import FaultRunConfig, fault_run
 
 
 async def bucket(simulation):
@@ -108,3 +112,16 @@ def test_slow_disks_cause_no_election(monkeypatch):
 
     with Simulation(3) as simulation:
         simulation.run(scenario(simulation))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_marker_checked", [True, False])
+def test_damaged_server_never_forms_quorum_with_lagging_one(monkeypatch, is_marker_checked):
+    if not is_marker_checked:
+        monkeypatch.setattr(recovery, "check_marker", lambda *_: "")
+    faults = "crash any at 0.1 for 2, crash any at 1.5 for 2, damage-file any at 1.6 for 0.1 seed 5"
+    config = FaultRunConfig(
+        schedule=read_faults(faults), operations=0, work=WorkloadConfig(clients=2, pause=0.1)
+    )
+    outcome = fault_run(1, config)
+    assert outcome.violations == [] if is_marker_checked else outcome.lost, str(outcome)
