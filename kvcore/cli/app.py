@@ -91,17 +91,27 @@ def _recover(
     directory: Annotated[
         Path, typer.Argument(metavar="STORE_DIR", help="The store directory of a stopped server.")
     ],
-    name: Annotated[str, typer.Option("--name", "-n", help="The name of that server.")],
+    name: Annotated[
+        str, typer.Option("--name", "-n", help="The name of that server; default: as in the store.")
+    ] = "",
+    into: Annotated[
+        Path | None,
+        typer.Option(
+            "--into",
+            metavar="NEW_DIR",
+            help="Recover what is readable into a new directory, and leave the store unchanged.",
+        ),
+    ] = None,
     skip_prompt: Annotated[
         bool, typer.Option("--yes", help="Skip the confirmation prompt.")
     ] = False,
 ) -> None:
-    """Rebuild a cluster from one server after a permanent loss of quorum.
+    """Rebuild a cluster from one server after a permanent loss of quorum, or salvage a store.
 
     Shows the data on the server's disk, warns about possible data loss, and asks for confirmation.
     The lost servers are removed, and new ones can join. If interrupted, run the command again.
     """
-    raise typer.Exit(recover(directory, name, skip_prompt=skip_prompt))
+    raise typer.Exit(recover(directory, name, into=into, skip_prompt=skip_prompt))
 
 
 @_cli.command("sim")

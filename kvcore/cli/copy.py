@@ -81,7 +81,9 @@ def _build_target(
 ) -> Target:
     if _is_url(location):
         if may_replace:
-            raise CommandError("--force only overwrites files: delete the target bucket first")
+            raise CommandError(
+                "--force only overwrites files: back up the target bucket, then delete it"
+            )
         return ServerTarget(ServerBucket("target", location, bucket), replicas, bars)
     if replicas:
         raise CommandError("--replicas applies only when the target is a server")

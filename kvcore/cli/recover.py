@@ -1,63 +1,89 @@
-"""`kvcore recover`: rebuild a cluster from one surviving server.
+"""`kvcore recover`: rebuild a cluster from one surviving server, or salvage a damaged store.
 
 The command opens a stopped server's store directory, reports its contents and the possible data
 loss, asks for confirmation and rewrites the membership. See `node/membership/recovery.py`.
+
+With `--into`, it works on a copy of whatever is readable (`node/membership/salvage.py`). The copy
+gets its name only at the end, so a server can't start from one that has the old cluster's ID.
 """
 
 import os
+import shutil
 import sys
+from contextlib import ExitStack, closing
 from pathlib import Path
+from shlex import quote
+from tempfile import TemporaryDirectory
 
 from kvcore.jetstream.go_format import rfc3339
+from kvcore.node.consensus.identity import read_identity
 from kvcore.node.membership.recovery import RecoveredStream, StoredCluster, SurvivingData
-from kvcore.server.stores import ROCKS_DIRECTORY, check_rocks_exists, require_rocksdict
+from kvcore.node.membership.salvage import repair_groups
+from kvcore.server.stores import (
+    ROCKS_DIRECTORY,
+    check_rocks_exists,
+    format_salvage_command,
+    require_rocksdict,
+)
 from kvcore.storage.appendfile import AppendFile
-from kvcore.storage.base import Storage, StorageError
-from kvcore.storage.files import OsFileSystem
+from kvcore.storage.base import DamagedStoreError, Storage, StorageError
+from kvcore.storage.files import OsFileSystem, fsync_directory
+from kvcore.storage.marker import MARKER
+from kvcore.storage.memory import MemoryStorage
+from kvcore.storage.recovery import Recovery, salvage_logs
 
+_MISSING_NOTICE = """
+A stream with no replica here may survive on one of the disks named. Recover that disk separately
+with --into, and move the stream with `kvcore copy` (docs/clusters.md).
+"""
 _WARNING = """
 {lost} will be removed from the cluster.
 Recent writes that did not reach this server will be lost, even if they were acknowledged.
-Continue only if those servers are permanently lost. If one returns with its old disk,
-the new cluster rejects it.
+Continue only if the cluster has permanently lost its quorum. If one of those servers returns
+with its old disk, the new cluster rejects it. Keep every such disk: it may hold missing data.
 """
 _RESUME_NOTICE = """
 {server} is already the only member. This run completes any interrupted recovery.
 """
+_COPY_NOTICE = """
+The new store gets only the data listed above. Acknowledged writes may be missing from it,
+and deleted values may return. The old store stays unchanged.
+"""
 _DONE = """
-Done. Start {server} as before. Then start new servers, with empty store directories
+Done. Stop all clients first, and have them discard the revisions that they remember: new writes
+can reuse the revisions of lost ones, which breaks watchers, compare-and-set and fencing tokens.
+"""
+_START = """\
+Start {server} {how}. Then start new servers, with empty store directories
 and routes to {server}: the buckets will be replicated to them.
+"""
+_START_COPY = """\
+If the old cluster still has a quorum, don't replace {server}'s store with this one. Serve it
+separately with `kvcore serve -sd {into} -p PORT`, and move its buckets with `kvcore copy`.
+Otherwise:
 """
 
 
-def recover(directory: Path, server: str, *, skip_prompt: bool) -> int:
-    """Recover a single-server cluster from a store directory and return the exit code."""
-    stores: dict[str, Storage] = {}
+def recover(directory: Path, server: str, *, into: Path | None = None, skip_prompt: bool) -> int:
+    """Recover a store directory, in place or `into` a new one, and return the exit code."""
     try:
-        _open_stores(directory, stores)
-        cluster = _read_cluster(stores, server)
-        _print_contents(cluster.members, cluster.streams(server))
-        lost = [name for name in cluster.members if name != server]
-        warning = _WARNING if lost else _RESUME_NOTICE
-        sys.stdout.write(warning.format(lost=", ".join(lost), server=server))
-        if not skip_prompt and not _confirm(f"Make {server} a single-server cluster?"):
-            sys.stdout.write("nothing was changed\n")
-            return 1
-        for engine, batch in cluster.build_recovery_batches(server, os.urandom(8).hex()).items():
-            stores[engine].write(batch)
-            stores[engine].sync()
-    except StorageError as error:
-        sys.stderr.write(f"kvcore recover: {error}\n")
+        _check_directory(directory)
+        if into is None:
+            advice = _recover_store(directory, server, None, skip_prompt=skip_prompt)
+        else:
+            advice = _recover_copy(directory, server, into, skip_prompt=skip_prompt)
+    except (StorageError, OSError) as error:
+        text = str(error)
+        if isinstance(error, DamagedStoreError) and into is None:
+            text += f". To use what is left, run: {format_salvage_command(directory, server)}"
+        sys.stderr.write(f"kvcore recover: {text}\n")
         return 1
-    finally:
-        for store in stores.values():
-            store.close()
-    sys.stdout.write(_DONE.format(server=server))
-    return 0
+    sys.stdout.write(_DONE + advice if advice else "nothing was changed\n")
+    return 0 if advice else 1
 
 
-def _open_stores(directory: Path, stores: dict[str, Storage]) -> None:
-    if not any(directory.glob("log.*")):
+def _check_directory(directory: Path) -> None:
+    if not any(directory.glob("log.*")) and not (directory / MARKER).exists():
         raise StorageError(f"{directory} is not the store directory of a server")
     owner = directory.stat().st_uid
     if hasattr(os, "geteuid") and owner != os.geteuid():
@@ -65,34 +91,114 @@ def _open_stores(directory: Path, stores: dict[str, Storage]) -> None:
             f"{directory} belongs to another user, whose server couldn't open files that you write "
             f"there: run this as that user, with sudo -u '#{owner}'"
         )
-    check_rocks_exists(directory)
-    stores["file"] = AppendFile(OsFileSystem(directory))
     if (directory / ROCKS_DIRECTORY).exists():
         require_rocksdict(str(directory / ROCKS_DIRECTORY))
+
+
+def _recover_copy(directory: Path, server: str, into: Path, *, skip_prompt: bool) -> str:
+    if into.exists():
+        raise StorageError(f"{into} already exists: choose a new directory")
+    with TemporaryDirectory(prefix=f"{into.name}.", dir=into.parent) as scratch:
+        copy = Path(scratch) / "store"
+        _copy_readable(directory, copy)
+        if advice := _recover_store(copy, server, into, skip_prompt=skip_prompt):
+            copy.rename(into)
+            fsync_directory(into.parent)
+    return advice
+
+
+def _copy_readable(directory: Path, copy: Path) -> None:
+    with (
+        closing(OsFileSystem(directory)) as files,
+        closing(AppendFile(OsFileSystem(copy))) as store,
+    ):
+        files.lock()
+        try:
+            Recovery(files, MemoryStorage(), {}).run()  # also rejects other format versions
+        except DamagedStoreError as error:
+            sys.stdout.write(f"{error}.\n")
+        for batch in salvage_logs(files):
+            store.write(batch)
+        if (directory / ROCKS_DIRECTORY / "db").exists():
+            from kvcore.storage.rocks import salvage_rocks
+
+            shutil.copytree(
+                directory / ROCKS_DIRECTORY, copy / ROCKS_DIRECTORY, copy_function=_copy_durably
+            )
+            salvage_rocks(copy / ROCKS_DIRECTORY)
+
+
+def _copy_durably(source: str, target: str) -> None:
+    with Path(shutil.copy(source, target)).open("r+b") as file:
+        os.fsync(file.fileno())
+
+
+def _recover_store(directory: Path, server: str, into: Path | None, *, skip_prompt: bool) -> str:
+    """Recover a store, and return how to start it, or "" if the operator declines."""
+    with ExitStack() as stack:
+        stores = _open_stores(directory, stack)
+        server = server or read_identity(stores["file"]).member
+        for name in repair_groups(stores, server) if into else ():
+            sys.stdout.write(f"The settings of {name} were damaged: check them after the start.\n")
+        cluster = StoredCluster(stores)
+        is_member = bool(cluster.members or cluster.owner)
+        if not is_member and into is None:
+            raise StorageError(
+                "this is a standalone server and needs no recovery: start it normally"
+            )
+        if is_member:
+            _check_member(cluster, server, is_copy=into is not None)
+        _print_contents(cluster.members, cluster.streams(server))
+        lost = [name for name in cluster.members if name != server]
+        warning = _COPY_NOTICE if into else _WARNING if lost else _RESUME_NOTICE
+        sys.stdout.write(warning.format(lost=", ".join(lost), server=server))
+        question = f"Create {into}?" if into else f"Make {server} a single-server cluster?"
+        if not skip_prompt and not _confirm(question):
+            return ""
+        batches = cluster.build_recovery_batches(server, os.urandom(8).hex()) if is_member else {}
+        for engine, batch in batches.items():
+            stores[engine].write(batch)
+            stores[engine].sync()
+    if into is None:
+        return _START.format(server=server, how="as before")
+    how = f"with -sd {quote(str(into))}"
+    if not is_member:
+        return f"Start the server {how}.\n"
+    return (_START_COPY + _START).format(server=server, into=quote(str(into)), how=how)
+
+
+def _open_stores(directory: Path, stack: ExitStack) -> dict[str, Storage]:
+    check_rocks_exists(directory)
+    stores: dict[str, Storage] = {
+        "file": stack.enter_context(closing(AppendFile(OsFileSystem(directory))))
+    }
+    if (directory / ROCKS_DIRECTORY).exists():
         from kvcore.storage.rocks import Rocks
 
-        stores["rocksdb"] = Rocks(directory / ROCKS_DIRECTORY)
+        stores["rocksdb"] = stack.enter_context(closing(Rocks(directory / ROCKS_DIRECTORY)))
+    return stores
 
 
-def _read_cluster(stores: dict[str, Storage], server: str) -> StoredCluster:
-    cluster = StoredCluster(stores)
-    if not cluster.members:
-        raise StorageError("this is a standalone server and needs no recovery: start it normally")
-    if server != cluster.owner:
+def _check_member(cluster: StoredCluster, server: str, *, is_copy: bool) -> None:
+    if not server:
+        raise StorageError("this store has lost its server's name: give it with --name")
+    if cluster.owner not in ("", server):
         raise StorageError(f"this store belongs to {cluster.owner}, but --name is {server}")
-    if server not in cluster.members:
+    if server not in cluster.members and not is_copy:
         names = ", ".join(cluster.members)
         raise StorageError(f"{server} was not a voting member; recover the store of one of {names}")
-    return cluster
 
 
 def _print_contents(members: tuple[str, ...], streams: list[RecoveredStream]) -> None:
-    sys.stdout.write(f"This store belongs to a cluster of {', '.join(members)}. It contains:\n")
+    owner = f"a cluster of {', '.join(members)}" if members else "a single server"
+    sys.stdout.write(f"This store belongs to {owner}. It contains:\n")
     width = max((len(stream.name) for stream in streams), default=0)
     for stream in streams:
         sys.stdout.write(f"  {stream.name:{width}}  {_describe_stream(stream)}\n")
     if not streams:
         sys.stdout.write("  no streams\n")
+    if any(stream.kept is SurvivingData.NOTHING and stream.others for stream in streams):
+        sys.stdout.write(_MISSING_NOTICE)
 
 
 def _describe_stream(stream: RecoveredStream) -> str:
@@ -100,7 +206,8 @@ def _describe_stream(stream: RecoveredStream) -> str:
         case SurvivingData.MEMORY:
             return "memory storage: restarts empty"
         case SurvivingData.NOTHING:
-            return "no replica here: delete and recreate it"
+            others = f": keep the disks of {', '.join(stream.others)}" if stream.others else ""
+            return f"no replica here{others}"
         case _:
             count = f"{stream.messages:,} message{'s' if stream.messages != 1 else ''}"
             last = f", last written at {rfc3339(stream.last_time)}" if stream.last_time else ""

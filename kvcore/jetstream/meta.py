@@ -159,7 +159,7 @@ class Meta:
         gid, peers = FIRST_STREAM_GID + index, command.peers
         assignment = StreamAssignment(gid, config, command.time, peers, tuple(sorted(peers)))
         assignment = replace(assignment, meta_index=index)
-        self._save_assignment(assignment)
+        self.save_assignment(assignment)
         return StreamCreated(assignment, existed=False)
 
     def _validate_new_config(self, config: StreamConfig) -> StreamConfig:
@@ -191,7 +191,7 @@ class Meta:
         if existing.first is None and new_config != existing.config:
             assignment = replace(assignment, first=existing.config)
             self._records.put(keys.first_config(existing.gid), existing.config.encode())
-        self._save_assignment(assignment)
+        self.save_assignment(assignment)
         return StreamUpdated(assignment)
 
     def _assign_peers(self, command: AssignPeers, index: int) -> StreamMoved | CommandRejected:
@@ -207,7 +207,7 @@ class Meta:
             self._records.delete(keys.first_config(before.gid))
         else:
             after = before.with_peers(command.peers)
-        self._save_assignment(after)
+        self.save_assignment(after)
         return StreamMoved(after, before)
 
     def _delete(self, command: DeleteStream) -> StreamDeleted | CommandRejected:
@@ -266,7 +266,8 @@ class Meta:
         minimum = 0 if config.name in self.streams else 1
         return 0 <= limit < reserved + max(config.max_bytes, minimum)
 
-    def _save_assignment(self, assignment: StreamAssignment) -> None:
+    def save_assignment(self, assignment: StreamAssignment) -> None:
+        """Store an assignment, replacing any with the same stream name."""
         name = assignment.config.name
         self.streams[name] = assignment
         record = _ASSIGNMENT.pack(assignment.gid, assignment.created)

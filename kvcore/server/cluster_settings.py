@@ -194,7 +194,7 @@ def validate(settings: ClusterSettings, server_name: str, *, jetstream: bool) ->
     if not -1 <= settings.port <= 65535:
         raise ClusterError(f"the cluster's port {settings.port} is not between -1 and 65535")
     if jetstream and not settings.routes and not settings.size:
-        advice = "--routes, or --cluster_size 1 for the first server of a cluster that will grow"
+        advice = "--routes, or --cluster_size 1 for the first server of a new cluster"
         raise ClusterError(f"a JetStream cluster requires configured routes: {advice}")
     if settings.size < 0:
         raise ClusterError(

@@ -113,6 +113,7 @@ class DriverOptions(FrozenStruct):
     sync_interval: Nanos = limits.SYNC_INTERVAL_NS
     measure: Callable[[], UsageMeasured] | None = None
     has_custom_code: bool = False
+    describe_error: Callable[[Exception], str] = str  # the text that `on_failure` receives
 
 
 class Driver:
@@ -137,6 +138,7 @@ class Driver:
         self._report_failure = on_failure
         self._sync_interval = options.sync_interval
         self._measure = options.measure
+        self._describe_error = options.describe_error
         self._measure_at: Nanos = 0
         self._has_custom_code = options.has_custom_code
         self._disk = SyncThread(loop, self._sync_stores, self._on_synced, self.fail)
@@ -255,7 +257,7 @@ class Driver:
             with self._limit_custom_code():
                 self._core.handle(event, now)
         except CustomCodeError as error:
-            self.fail(str(error))
+            self.fail(self._describe_error(error))
         else:
             self._schedule()
 
@@ -314,7 +316,7 @@ class Driver:
                 has_confirmed = True
                 self._confirm_sync(ticket)
         except (StorageError, OSError, CustomCodeError) as error:
-            self.fail(str(error))
+            self.fail(self._describe_error(error))
             return False
         return True
 
@@ -414,7 +416,7 @@ class Driver:
         try:
             delays = [store.run_maintenance() for store in self._stores.values()]
         except (StorageError, OSError) as error:
-            self.fail(str(error))
+            self.fail(self._describe_error(error))
             return
         self._report_free_space(self._clock())
         pending_delays = [delay for delay in delays if delay is not None]
@@ -487,7 +489,7 @@ class Driver:
         except DiskFullError:
             pass  # the pending writes were never acknowledged
         except (StorageError, OSError) as error:
-            self.fail(str(error))
+            self.fail(self._describe_error(error))
             return
         self._mark_stopped()
         self.clients.close_all()

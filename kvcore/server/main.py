@@ -15,6 +15,7 @@ import signal
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -45,7 +46,7 @@ from kvcore.server.node_config import NATS_VERSION, build_node_config
 from kvcore.server.process import ProcessError, measure_usage
 from kvcore.server.secrets import SecretsError, require_libraries
 from kvcore.server.settings import Settings, SettingsError, read
-from kvcore.server.stores import durable_engines, open_engines
+from kvcore.server.stores import describe_error, durable_engines, open_engines
 from kvcore.server.tls import TlsAcceptor, TlsError, make_context
 from kvcore.storage.base import Storage, StorageError
 from kvcore.trace import ALWAYS_LOGGED_KINDS, FilteredSink
@@ -146,7 +147,7 @@ class Server:
         except asyncio.CancelledError:
             pass  # the store failed or was full during startup, which is already logged
         except (*_FATAL_ERRORS, OSError) as error:
-            self._fail(str(error))
+            self._fail(describe_error(self._settings, error))
         finally:
             for path in self._files:
                 path.unlink(missing_ok=True)
@@ -282,6 +283,7 @@ class Server:
             settings.sync_interval,
             measure_usage,
             has_custom_code=config.consensus is not None,
+            describe_error=partial(describe_error, settings),
         )
         return node, Driver(self._loop, node, self._stores, clock, self._fail, options=options)
 
@@ -396,7 +398,7 @@ class Server:
         """Stop the server after an unhandled exception, unless it is a network error."""
         error = context.get("exception")
         if isinstance(error, StorageError):
-            self._log.fatal(str(error))
+            self._log.fatal(describe_error(self._settings, error))
             self._abort()
             return
         if isinstance(error, OSError):  # out of sockets or a dead peer: keep serving

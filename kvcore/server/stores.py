@@ -8,9 +8,9 @@ start.
 
 import os
 from collections.abc import Iterator
-from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
+from shlex import quote
 
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.node.consensus.identity import check_member
@@ -18,7 +18,7 @@ from kvcore.server.log import LogWriter
 from kvcore.server.settings import Settings
 from kvcore.server.sync_report import ReportedFiles, SyncReport
 from kvcore.storage.appendfile import AppendFile
-from kvcore.storage.base import Batch, Storage, StorageError, View
+from kvcore.storage.base import Batch, DamagedStoreError, Reader, Storage, StorageError, View
 from kvcore.storage.files import OsFileSystem, fsync_directory
 from kvcore.storage.memory import MemoryStorage
 
@@ -44,39 +44,77 @@ def open_engines(settings: Settings, server_log: LogWriter) -> dict[str, Storage
     if not settings.jetstream:
         server_log.info("JetStream is off")
         return {"file": MemoryStorage(), "memory": MemoryStorage()}
-    check_rocks_exists(Path(settings.store_dir))
     report = SyncReport(settings.synced_fd) if settings.synced_fd >= 0 else None
-    files = OsFileSystem(settings.store_dir)
-    validate = partial(check_member, server_name=settings.server_name) if settings.cluster else None
-    store = AppendFile(ReportedFiles(files, report) if report else files, validate=validate)
+    stores: dict[str, Storage] = {}
+
+    def validate(records: Reader) -> None:
+        # This runs before the file engine writes, so that any refusal leaves all files unchanged.
+        if settings.cluster:
+            check_member(records, settings.server_name)
+        stores.update(_open_rocks(settings, report, server_log))
+
     server_log.info("Starting JetStream")
-    if store.dropped:
-        server_log.warn(store.dropped)
+    files = OsFileSystem(settings.store_dir)
+    try:
+        store = AppendFile(ReportedFiles(files, report) if report else files, validate=validate)
+    except DamagedStoreError as error:
+        raise DamagedStoreError(f"{error}. Nothing was changed") from error
+    for warning in filter(None, (store.marker_warning, store.dropped)):
+        server_log.warn(warning)
     server_log.info(f'  Store Directory: "{os.path.realpath(settings.store_dir)}"')
-    stores: dict[str, Storage] = {"file": store, "memory": MemoryStorage()}
-    rocks = Path(settings.store_dir) / ROCKS_DIRECTORY
-    engines = durable_engines(settings)
-    if "rocksdb" in engines:
-        require_rocksdict("--engine rocksdb")
-        stores["rocksdb"] = LazyRocksStore(rocks, report, at_once=rocks.exists())
-        server_log.info(f"  Engines:         {', '.join(engines)}")
-    elif rocks.exists():
-        require_rocksdict(f"{rocks}, where this server has stored streams,")
+    if stores:
+        server_log.info(f"  Engines:         {', '.join(durable_engines(settings))}")
     _log_sync_policy(settings, server_log)
-    return stores
+    return {"file": store, "memory": MemoryStorage(), **stores}
+
+
+def _open_rocks(
+    settings: Settings, report: SyncReport | None, server_log: LogWriter
+) -> dict[str, Storage]:
+    check_rocks_exists(Path(settings.store_dir))
+    rocks = Path(settings.store_dir) / ROCKS_DIRECTORY
+    if "rocksdb" not in durable_engines(settings):
+        if rocks.exists():
+            require_rocksdict(f"{rocks}, where this server has stored streams,")
+        return {}
+    require_rocksdict("--engine rocksdb")
+    store = LazyRocksStore(rocks, report, at_once=rocks.exists())
+    if store.marker_warning:
+        server_log.warn(store.marker_warning)
+    return {"rocksdb": store}
+
+
+def describe_error(settings: Settings, error: BaseException) -> str:
+    """Return the message for a fatal error. For a damaged store, add what is safe to do."""
+    if not isinstance(error, DamagedStoreError):
+        return str(error)
+    member = settings.server_name if settings.cluster else ""
+    salvage = format_salvage_command(Path(settings.store_dir), member)
+    if settings.cluster is None:
+        return f"{error}. To accept the loss and start with what is left, run: {salvage}"
+    flag = " and without --cluster_size" if settings.cluster.size == 1 else ""
+    return (
+        f"{error}. Move the store directory aside and restart with an empty one{flag}: the server "
+        "then copies its replicas from its peers. Never start a member from a backup of its store. "
+        f"If no peer has the data, save what is left with: {salvage}"
+    )
+
+
+def format_salvage_command(store_dir: Path, member: str) -> str:
+    """Return the command that copies what is left of a damaged store to a new directory."""
+    source = str(store_dir.absolute())
+    name = f" --name {quote(member)}" if member else ""  # the store may have lost it
+    return f"kvcore recover {quote(source)}{name} --into {quote(source + '.recovered')}"
 
 
 def check_rocks_exists(store_dir: Path) -> None:
-    """Raise StorageError if the store once had a RocksDB database that is now missing.
+    """Raise `DamagedStoreError` if the store once had a RocksDB database that is now missing.
 
     Its replicas would otherwise vote with empty logs, which can discard committed writes.
     """
     rocks = store_dir / ROCKS_DIRECTORY
     if os.path.exists(store_dir / _ROCKS_MARKER) and not os.path.exists(rocks / "db"):  # noqa: PTH110 - never raises
-        raise StorageError(
-            f"this store keeps streams in {rocks}, which is missing or empty. Nothing was changed; "
-            "restore it, or move the whole store directory away to start empty"
-        )
+        raise DamagedStoreError(f"this store keeps streams in {rocks}, which is missing or empty")
 
 
 def _mark_rocks_used(store_dir: Path) -> None:
@@ -112,6 +150,7 @@ class LazyRocksStore:
         self._report = report
         self._store: Storage = MemoryStorage()  # an empty placeholder until the first write
         self._is_open = False
+        self.marker_warning = ""
         if at_once:
             self._open()
 
@@ -156,6 +195,6 @@ class LazyRocksStore:
         if self._report is not None:
             sync_report, prefix = self._report, f"{ROCKS_DIRECTORY}/"
             report = lambda lengths: sync_report.replace(prefix, lengths)  # noqa: E731
-        self._store = Rocks(self._directory, report=report)
-        self._is_open = True
+        self._store = store = Rocks(self._directory, report=report)
+        self._is_open, self.marker_warning = True, store.marker_warning
         _mark_rocks_used(self._directory.parent)

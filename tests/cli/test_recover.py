@@ -6,16 +6,24 @@ import re
 import shutil
 import subprocess
 import sys
+from contextlib import ExitStack, closing
+from itertools import product
+from random import Random
 
 import pytest
 
-from kvcore.cli.recover import recover
+from kvcore.cli.recover import _open_stores, recover
+from kvcore.node.config import ClusterConfig
+from kvcore.node.consensus.identity import read_identity
 from kvcore.node.membership.recovery import StoredCluster
+from kvcore.sim.disk import DAMAGE_KINDS
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch
 from kvcore.storage.files import OsFileSystem
+from kvcore.storage.memory import MemoryStorage
 from tests.support.cluster_harness import ClusterHarness
 from tests.support.real_cluster import cluster
+from tests.support.stores import TINY_FLOOR_BYTES, damage_path, read_files, rocks_store
 from tests.support.wait import HANG_S, eventually
 
 
@@ -26,10 +34,13 @@ def store(tmp_path):
     servers.make("x", 3)
     for number in range(3):
         servers.put(servers.client("a"), "x", f"k{number}", b"v")
-    file = AppendFile(OsFileSystem(tmp_path / "b"))
-    file.write(Batch(list(servers.stores["b"]["file"].scan(b"", b"\xff"))))
-    file.close()
-    return tmp_path / "b"
+    return save_store(servers, "b", tmp_path / "b")
+
+
+def save_store(servers, name, directory):
+    with closing(AppendFile(OsFileSystem(directory))) as file:
+        file.write(Batch(list(servers.stores[name]["file"].scan(b"", b"\xff"))))
+    return directory
 
 
 def members(directory):
@@ -80,6 +91,84 @@ def test_rejects_store_owned_by_another_user(store, capsys, monkeypatch):
     assert recover(store, "b", skip_prompt=True) == 1
     assert f"sudo -u '#{store.stat().st_uid}'" in capsys.readouterr().err
     assert members(store) == ("a", "b", "c")
+
+
+def test_damaged_store_is_recovered_only_into_a_new_cluster(store, capsys, monkeypatch):
+    log, into = store / "log.00000001", store.with_name("b.recovered")
+    with closing(AppendFile(OsFileSystem(store))) as file:
+        identity = read_identity(file)
+        file.write(Batch([(b"last", b"write")]))
+    os.truncate(log, log.stat().st_size - 50)
+    before = read_files(store.parent)
+    assert recover(store, "", skip_prompt=True) == 1
+    assert re.search("only 2 of 3 synced .* --into .*b.recovered", capsys.readouterr().err)
+    monkeypatch.setattr(sys, "stdin", io.StringIO("n\n"))
+    assert recover(store, "", into=into, skip_prompt=False) == 1
+    assert read_files(store.parent) == before
+    assert recover(store, "", into=into, skip_prompt=True) == 0
+    assert re.search("(?s)KV_x  3 messages.*Stop all clients", capsys.readouterr().out)
+    assert members(into) == ("b",)
+    with closing(AppendFile(OsFileSystem(into))) as file:
+        assert read_identity(file).cluster_id != identity.cluster_id
+    assert recover(store, "", into=into, skip_prompt=True) == 1
+    assert "already exists" in capsys.readouterr().err
+
+
+def test_names_the_disks_that_may_hold_a_missing_bucket(tmp_path, capsys):
+    servers = ClusterHarness(5)
+    servers.make("x", 3)
+    survivor = next(name for name in servers.names if name not in servers.hosts("x"))
+    save_store(servers, survivor, tmp_path)
+    assert recover(tmp_path, survivor, skip_prompt=True) == 0
+    holders = ", ".join(sorted(servers.hosts("x")))
+    assert f"KV_x  no replica here: keep the disks of {holders}\n" in capsys.readouterr().out
+
+
+def serve(stores):
+    """Run server a alone on its durable stores."""
+    servers = ClusterHarness(1, linked=False)
+    servers.stop("a")
+    servers.stores["a"] = {"memory": MemoryStorage(), **stores}
+    servers.start("a", cluster=ClusterConfig("C", 1), engines=tuple(stores))
+    servers.until(servers.meta_leader)
+    return servers
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("engine", ["file", "rocksdb"])
+def test_store_salvaged_after_any_damage_serves_what_is_left(tmp_path, capsys, engine):
+    intact, rng, kept = tmp_path / "intact", Random(1), []
+    with ExitStack() as stack:
+        stores = {"file": AppendFile(OsFileSystem(intact), 2 * TINY_FLOOR_BYTES)}
+        if engine == "rocksdb":
+            stores["rocksdb"] = rocks_store(intact / "rocksdb", 20_000)
+        for store in stores.values():
+            stack.callback(store.close)
+        servers = serve(stores)
+        servers.make("x", 1, metadata={"kvcore.engine": engine})
+        for number in range(60):
+            servers.put(servers.client("a"), "x", f"k{number}", b"%d" % number)
+    pattern = r"log\." if engine == "file" else r"rocksdb/db/(\d|MANIFEST|CURRENT)"
+    names = [name for name in read_files(intact) if re.match(pattern, name)]
+    for number, (name, kind) in enumerate(product(names, DAMAGE_KINDS)):
+        damaged, into = tmp_path / f"damaged{number}", tmp_path / f"new{number}"
+        damage_path(shutil.copytree(intact, damaged) / name, kind, rng)
+        before = read_files(damaged)
+        assert recover(damaged, "a", into=into, skip_prompt=True) == 0, (name, kind)
+        assert read_files(damaged) == before
+        listed = re.search(r"KV_x  (\d+) message", capsys.readouterr().out)
+        with ExitStack() as stack:
+            servers = serve(_open_stores(into, stack))
+            if listed:
+                servers.until(lambda servers=servers: servers.leader("x"))
+                assert servers.put(servers.client("a"), "x", "new", b"v")
+                assert len(servers.contents("a", "x")) == int(listed[1]) + 1
+            else:
+                assert "error" not in servers.make("y", 1)
+        kept.append(int(listed[1]) if listed else 0)
+    assert min(kept) < 60
+    assert all(kept) or engine == "rocksdb"  # its only table holds all the messages
+    assert sum(kept) > 30 * len(kept)
 
 
 @pytest.mark.slow

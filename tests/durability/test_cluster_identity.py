@@ -7,9 +7,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from kvcore.storage.marker import MARKER
 from tests.durability.test_cluster_stores import bucket, put, request_until_ok, wait_for_replicas
 from tests.support.real_cluster import ConfiguredCluster
 from tests.support.servers import ServerFailedError
+from tests.support.stores import read_files
 
 pytestmark = pytest.mark.slow
 
@@ -68,17 +70,13 @@ def swap_stores(one, other):
     spare.rename(other)
 
 
-def read_files(directory):
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
 def test_seed_with_empty_store_accepts_no_write_and_rejoins(servers):
     set_routes(servers, route_to(servers, "n1"))
     start_with_value(servers, b"old")
     servers.stop(*servers.names)
     shutil.rmtree(servers.directory / "n1")
     servers.start("n1")
-    servers.running["n1"].wait_for("waits for 1 more server.*--cluster_size 1")
+    servers.running["n1"].wait_for("waits for 1 more server.*has never run, set --cluster_size 1")
     assert servers.ask("n1", "STREAM.CREATE.KV_b", bucket(1))["error"]["err_code"] == 10008
     assert servers.ask("n1", "$KV.b.k", b"new", prefix="") == {"status": "NATS/1.0 503"}
     servers.start("n2", "n3")
@@ -182,7 +180,8 @@ def test_rocksdb_data_without_its_metadata_is_rejected(servers):
     request_until_ok(servers, "n1", "STREAM.CREATE.KV_b", bucket(1))
     put(servers, "n1", "k", b"v")
     servers.stop("n1")
-    logs = {path: path.read_bytes() for path in (servers.directory / "n1").glob("log.*")}
+    store = servers.directory / "n1"
+    logs = {path: path.read_bytes() for path in (*store.glob("log.*"), store / MARKER)}
     for path in logs:
         path.unlink()
     with pytest.raises(ServerFailedError, match="rocksdb engine holds stream data"):

@@ -91,7 +91,7 @@ def test_diagnosis_reports_a_stream_whose_only_replica_is_down_or_lost():
     assert f"a leader of stream KV_x. Start {holder}" in explain(servers, other)
     del servers.stores[holder]
     servers.add_server(holder)
-    assert "delete the stream and create it again" in explain(servers, holder)
+    assert "before you delete the stream" in explain(servers, holder)
 
 
 def test_diagnosis_reports_a_full_disk():

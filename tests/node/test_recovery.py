@@ -129,7 +129,7 @@ def test_reports_surviving_data_per_stream():
     for name in list(servers.nodes):
         servers.stop(name)
     streams = {each.name: each for each in stored_streams(servers, "a")}
-    assert streams["KV_x"] == RecoveredStream("KV_x", SurvivingData.REPLICA, 20, last)
+    assert streams["KV_x"] == RecoveredStream("KV_x", SurvivingData.REPLICA, 20, last, ("b", "c"))
     assert streams["KV_memory"].kept is SurvivingData.MEMORY
     assert streams[f"KV_{other}"].kept is SurvivingData.NOTHING
 
@@ -144,7 +144,8 @@ def test_partial_replica_is_reported_and_never_leads():
     assert (part.kept, part.messages) == (SurvivingData.PART, 20)
     erased = HardState(3, "", Members(("a", "b", "c")), is_recovering=True)
     stores["file"].write(Batch([(keys.hard_state(gid), encode_hard_state(erased))]))
-    assert stored_streams(servers, "a") == [RecoveredStream("KV_x", SurvivingData.NOTHING)]
+    nothing = RecoveredStream("KV_x", SurvivingData.NOTHING, others=("b", "c"))
+    assert stored_streams(servers, "a") == [nothing]
     recover(servers, "a")
     start(servers, "a")
     servers.wait(5)

@@ -164,7 +164,7 @@ def test_rejects_store_in_use_without_affecting_its_server(server):
         put(wire, "k", b"v")
         said = start_expecting_failure("-p", "-1", "-sd", str(server.store))
         assert "in use by another server" in said
-        assert said.endswith("stop it, or choose another directory with -sd\n")
+        assert said.endswith("stop it, or give a new server its own directory with -sd\n")
         put(wire, "k", b"w")
 
 

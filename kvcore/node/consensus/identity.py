@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from kvcore.node.config import NodeConfig
 from kvcore.node.consensus.log_store import FILE, MEMORY
 from kvcore.storage import keys
-from kvcore.storage.base import Reader, StorageError
+from kvcore.storage.base import DamagedStoreError, Reader, StorageError
 from kvcore.structs import FrozenStruct
 
 
@@ -53,7 +53,7 @@ def check_member(store: Reader, server_name: str) -> None:
         raise StorageError(
             f"this store belongs to member {owner.member} of cluster {owner.cluster_id}, but this "
             f"server is {server_name}. Nothing was changed; start {server_name} with its own "
-            f"store directory or an empty one, or use this one for {owner.member}"
+            f"store directory, and keep this one for {owner.member}"
         )
 
 
@@ -79,7 +79,6 @@ def _check_metadata_exists(stores: Mapping[str, Reader]) -> None:
         return
     for engine, store in stores.items():
         if engine != MEMORY and any(store.scan(*keys.hard_states())):
-            raise StorageError(
-                f"the {engine} engine holds stream data, but the list of streams is missing. "
-                "Restore the store's log.* files, or move the store directory away to start empty"
+            raise DamagedStoreError(
+                f"the {engine} engine holds stream data, but the list of streams is missing"
             )

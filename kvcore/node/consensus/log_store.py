@@ -44,7 +44,7 @@ from kvcore.raft.entry import (
 from kvcore.raft.log import Log
 from kvcore.raft.state import Ready, State, bootstrap_state, joining_state, recover_state
 from kvcore.storage import keys
-from kvcore.storage.base import StorageError
+from kvcore.storage.base import DamagedStoreError
 from kvcore.storage.overlay import Overlay
 
 FILE = "file"
@@ -93,7 +93,7 @@ def load_state(
         may_have_lost_state: Whether this server may have been a member before its disk was wiped.
 
     Raises:
-        StorageError: The stored records are corrupt or inconsistent.
+        DamagedStoreError: The stored records are corrupt or inconsistent.
     """
     stored = hard_records.get(keys.hard_state(gid))
     if stored is None and may_have_lost_state:
@@ -109,7 +109,7 @@ def load_state(
             wipe(gid, records)
         log = tuple(decode_entry(value) for _, value in records.scan(*keys.entries(gid)))
     except CodecError as error:
-        raise StorageError(f"group {gid}: {error}") from error
+        raise DamagedStoreError(f"group {gid}: {error}") from error
     applied = keys.applied_index(records.get(keys.state(gid)))
     _validate_log(gid, log, hard, applied)
     has_lost_log = stored is not None and records is not hard_records
@@ -122,9 +122,9 @@ def _validate_log(gid: int, log: tuple[Entry, ...], hard: HardState, applied: in
     is_consistent = all(entry.index == first + offset for offset, entry in enumerate(log))
     is_consistent = is_consistent and all(entry.term <= hard.term for entry in log)
     if not is_consistent or not first - 1 <= applied <= last:
-        raise StorageError(
+        raise DamagedStoreError(
             f"group {gid}: the Raft log (entries {first} to {last}, term {hard.term}, applied "
-            f"index {applied}) is inconsistent; restore the store from a backup"
+            f"index {applied}) is inconsistent"
         )
 
 

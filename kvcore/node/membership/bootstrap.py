@@ -55,6 +55,8 @@ BootstrapStep: TypeAlias = Support | Bootstrap | Join | Wait
 _Servers: TypeAlias = Mapping[str, Hello]
 
 _CHECK_ROUTES = "Start all servers, and check that each can reach the cluster port of every other"
+_ONLY_IF_NEW = "Only if this cluster has never run, set --cluster_size"
+_SECOND_CLUSTER = "otherwise that creates a second cluster without your data"
 _DISCOVERY = Wait("servers that have a route to this seed", "This takes a few seconds")
 
 
@@ -104,11 +106,11 @@ def _follow_routes(start: str, servers: _Servers) -> list[str]:
 def _wait_for_servers(me: Hello, servers: _Servers, size: int) -> Wait | None:
     # Only its own setting lets a server skip a route, or a stray server could lower the bar.
     if not me.size and any(name not in servers for name in _follow_routes(me.name, servers)):
-        advice = f"{_CHECK_ROUTES}. To bootstrap with fewer, set --cluster_size"
+        advice = f"{_CHECK_ROUTES}. {_ONLY_IF_NEW} to bootstrap with fewer; {_SECOND_CLUSTER}"
         return Wait("every configured route, to bootstrap the cluster", advice)
     missing = (size or MIN_FOUNDERS) - sum(server.jetstream for server in servers.values())
     if missing > 0:
-        advice = f"{_CHECK_ROUTES}. For a new cluster of one server, set --cluster_size 1"
+        advice = f"{_CHECK_ROUTES}. {_ONLY_IF_NEW} 1 to bootstrap alone; {_SECOND_CLUSTER}"
         return Wait(f"{missing} more server{'s' if missing > 1 else ''}", advice)
     return None
 
@@ -163,7 +165,7 @@ def _choose_cluster(me: Hello, servers: _Servers, size: int) -> BootstrapStep:
     if not with_leader:
         advice = (
             "This server's store is empty, so it can't vote. Start the members that have data. If "
-            "a majority of the stores is lost, run `kvcore recover` on one that is left"
+            "a majority of the stores is lost for good, run `kvcore recover` on one that is left"
         )
         return Wait(f"a leader in the cluster of {names}", advice)
     intended = [server for server in with_leader if me.name in server.members] or _filter_routed(

@@ -11,12 +11,14 @@ configurations are kept, so streams regain their replicas as servers join.
 The lost servers could return with their disks and form a majority of the old cluster. To keep the
 two apart, the recovered cluster gets a new ID (`consensus/identity.py`).
 
-A stream with no replica in this store stays leaderless until it is deleted, or until a removed
-server returns with its disk.
+A stream with no replica in this store stays leaderless until it is deleted. Another surviving store
+can be recovered separately, and the stream copied from there.
 """
 
 from collections.abc import Mapping
 from enum import Enum
+
+from msgspec.structs import replace
 
 from kvcore.jetstream.commands import decode_meta, decode_stream
 from kvcore.jetstream.meta import Meta
@@ -55,12 +57,17 @@ class SurvivingData(Enum):
 
 
 class RecoveredStream(FrozenStruct):
-    """A stream found during recovery. `last_time` is its last message's timestamp, or 0."""
+    """A stream found during recovery.
+
+    `last_time` is its last message's timestamp, or 0. `others` names the servers with its other
+    replicas.
+    """
 
     name: str
     kept: SurvivingData
     messages: int = 0
     last_time: Nanos = 0
+    others: tuple[str, ...] = ()
 
 
 class StoredCluster:
@@ -86,11 +93,15 @@ class StoredCluster:
         for entry in log:
             if entry.index > applied and entry.kind is EntryKind.COMMAND:
                 self._meta.apply(decode_meta(entry.data), entry.index)
+        self.gids = {assignment.gid for assignment in self._meta.streams.values()}
 
     def streams(self, server: str) -> list[RecoveredStream]:
         """Return the cluster's streams, sorted by name. `server` is the store's owner."""
         return [
-            self._inspect_stream(assignment, server)
+            replace(
+                self._inspect_stream(assignment, server),
+                others=tuple(sorted(peer for peer in assignment.peers if peer != server)),
+            )
             for _, assignment in sorted(self._meta.streams.items())
         ]
 

@@ -65,7 +65,8 @@ class Diagnosis:
             advice = "This store belongs to a cluster: restart with --cluster and --routes"
         if not group.last_index or group.raft.is_recovering:
             advice += (
-                ". If the cluster was lost or recovered, restart with an empty store directory"
+                ". If the cluster was rebuilt with `kvcore recover`, move this store directory "
+                "aside and restart with an empty one"
             )
             return Wait(f"a leader of cluster {self._meta.cluster_id} to send its log", advice)
         if missing := self._describe_missing_quorum(group):
@@ -117,5 +118,6 @@ class Diagnosis:
         return Wait(
             "a leader",
             f"{advice}. If a majority of its replicas ({', '.join(sorted(peers))}) has lost its "
-            "store, restore those stores, or delete the stream and create it again",
+            "store for good, save a surviving replica with `kvcore recover --into` before you "
+            "delete the stream (docs/clusters.md). Never start a member from a backup of its store",
         )

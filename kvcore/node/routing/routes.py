@@ -68,7 +68,7 @@ _RECLASSIFIED = "its cluster or this server's has changed"
 _FOREIGN_CLUSTER_WARNING = (
     "it belongs to cluster {theirs} and this server to cluster {ours}, so they exchange no data. "
     "Check --routes and the store directories. To move a server to the other cluster, save its "
-    "buckets with `kvcore copy` and restart it with an empty store directory"
+    "buckets with `kvcore copy`, move its store directory aside and restart it with an empty one"
 )
 
 
