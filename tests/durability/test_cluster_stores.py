@@ -97,7 +97,9 @@ def run_kvcore(*words: str) -> str:
 def salvage_as_advised(log: str) -> Path:
     """Run the command that a server logged, and return the store that it says to start."""
     words = shlex.split(re.search(r"kvcore (recover .*)", log)[1])
-    return Path(re.search(r"with -sd (\S+)\.\s", run_kvcore(*words, "--yes"))[1])
+    output = run_kvcore(*words, "--yes")
+    assert "catching up" not in output
+    return Path(re.search(r"with -sd (\S+)\.\s", output)[1])
 
 
 def test_member_with_truncated_log_is_rejected_and_its_advice_loses_nothing():

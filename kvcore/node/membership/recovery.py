@@ -144,11 +144,8 @@ class StoredCluster:
             if entry.index > applied and entry.kind is EntryKind.COMMAND:
                 stream.apply(decode_stream(entry.data), entry.index)
         last = stream.messages.get(stream.last_seq)
-        kept = (
-            SurvivingData.REPLICA
-            if server in _read_latest_members(hard, log).voters
-            else SurvivingData.PART
-        )
+        voters = _read_latest_members(hard, log).voters  # none on a standalone server
+        kept = SurvivingData.PART if voters and server not in voters else SurvivingData.REPLICA
         return RecoveredStream(config.name, kept, len(stream.messages), last.time if last else 0)
 
     def _force_single_member(
