@@ -17,7 +17,7 @@ import pytest
 from kvcore.cluster.programs import free_ports
 from tests.support import real_cluster, servers
 from tests.support.require import program
-from tests.support.wait import HANG_S, eventually
+from tests.support.wait import HANG_S
 
 pytestmark = pytest.mark.nats
 
@@ -96,7 +96,7 @@ def settings(shell: Shell, stream: str) -> dict:
     return json.loads(shell.run(f'nats -s "$PROD" stream info -j {stream}'))
 
 
-def test_migration_placement_backup_and_restore_commands(shell):
+def test_migration_placement_backup_and_restore_commands(shell, tmp_path):
     below = sections()
     for block in below["Migrate a bucket"]:
         shell.run(block)
@@ -109,13 +109,13 @@ def test_migration_placement_backup_and_restore_commands(shell):
     assert placed["config"]["placement"]["tags"] == ["ssd"]
     assert len(placed["cluster"]["replicas"]) == 2
     (block,) = below["Monitoring and backups"]
-    before, restore = block.rstrip().rsplit("\n", 1)
-    shell.run(before)
-    # Stream changes reach the other servers shortly after the reply.
-    eventually(lambda: shell.type(restore).returncode == 0, what=restore)
-    restored = settings(shell, "KV_config")
-    assert restored["state"]["last_seq"] == 4
-    assert shell.run('nats -s "$PROD" kv get config colour --raw') == "green"
+    scratch = servers.start("kvcore", tmp_path)
+    try:
+        shell.run(f"SCRATCH={scratch.url}\n{block}")
+        for url in (scratch.url, '"$PROD"'):
+            assert shell.run(f"nats -s {url} kv get config colour --raw") == "green"
+    finally:
+        scratch.kill()
 
 
 def test_cross_region_mirror_forwards_puts_to_origin(tmp_path):
