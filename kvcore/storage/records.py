@@ -29,7 +29,7 @@ from zlib import crc32
 from kvcore.storage.base import Batch, DamagedStoreError, StorageError
 from kvcore.structs import FrozenStruct
 
-VERSION = 4  # covers the files and everything stored in them; other versions are rejected
+VERSION = 5  # covers the files and everything stored in them; other versions are rejected
 
 _FILE_MAGIC = b"kvcore"
 _FILE = struct.Struct(">6sHQQ")

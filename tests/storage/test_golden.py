@@ -73,7 +73,7 @@ def test_encoding_matches_format_version():
     """A change of format must not happen unnoticed: it needs a new version number."""
     body = encode_batch(Batch([(b"k", b"v"), (b"gone", None)], [(b"a", b"c")]))
     assert encode_file_header(3, 9).hex() == (
-        "6b76636f72650004000000000000000300000000000000092d89d838"
+        "6b76636f7265000500000000000000030000000000000009aa2f137b"
     )
     write_marker(disk := SimulatedDisk(Random(1)), 9)
     assert disk.read(MARKER).hex() == "00000000000000091cfe67cd"
