@@ -399,17 +399,7 @@ async def _run_workload_with_faults(
         await leases.start()
         subjects[STREAM] = "lease.1"
     service = ServiceObserver(simulation, subjects)
-    outcome.faults = schedule(
-        rng,
-        config.count,
-        faults=config.faults,
-        duration_range=config.duration_range,
-        between=config.between,
-    )
-    if config.schedule is not None:
-        outcome.faults = config.schedule
-    elif config.is_aimed:
-        outcome.faults = aim_faults(Random(f"aim {outcome.seed}"), outcome.faults)
+    outcome.faults = _choose_faults(rng, config, outcome.seed)
     nemesis = Nemesis(simulation, group, outcome.faults, stray_disks)
     await asyncio.sleep(config.calm)
     await nemesis.run()
@@ -431,6 +421,20 @@ async def _run_workload_with_faults(
     await _wait_for_convergence(simulation, group, config, outcome)
     if outcome.log:
         await workload.wait_for_watchers(outcome.log[-1].revision, 60)
+
+
+def _choose_faults(rng: Random, config: FaultRunConfig, seed: int) -> Sequence[Fault]:
+    # Drawn even for a replay, because the workload shares `rng`.
+    drawn = schedule(
+        rng,
+        config.count,
+        faults=config.faults,
+        duration_range=config.duration_range,
+        between=config.between,
+    )
+    if config.schedule is not None:
+        return config.schedule
+    return aim_faults(Random(f"aim {seed}"), drawn) if config.is_aimed else drawn
 
 
 async def _wait_for_leader(simulation: Simulation, group: str, outcome: FaultRunResult) -> None:

@@ -1,6 +1,6 @@
 """The on-disk format changes only together with its version number.
 
-After a change, delete `golden/` and recreate it with `make_store(GOLDEN)`.
+After a change, delete `golden/` and recreate it with `make_store(GOLDEN)`. Keep only the logs.
 """
 
 import shutil
