@@ -53,7 +53,7 @@ class ProcessGroup:
         ]
         self._cuts: dict[str, _Cut] = {}
         self._applied: dict[str, _Cut] = {}  # last sent to each server
-        self._random = Random()  # picks the truncation points of a power cut
+        self._random = Random(0)  # picks the truncation points of a power cut, repeatably
 
     def get_member(self, name: str | None) -> ServerProcess:
         """Return the named server, or the only one for None; raise ValueError otherwise."""
