@@ -597,9 +597,12 @@ class Nemesis:
 
     def _choose_target(self, fault: Fault, group: str, rng: Random) -> str:
         up = [name for name, host in self.simulation.hosts.items() if host.state is HostState.UP]
-        leader = self.simulation.leader(group)
-        if leader in up and fault.is_at_leader:
-            return leader
+        preferred = self.simulation.leader(group)
+        cluster = next(iter(self.simulation.hosts.values())).config.cluster
+        if fault.name == "cold-start" and cluster and cluster.routes:
+            preferred = cluster.routes[0]  # a seed is the most likely to bootstrap a second cluster
+        if preferred in up and fault.is_at_leader:
+            return preferred
         return rng.choice(up) if up else ""
 
     def _start_fault(self, name: FaultName, target: str, rng: Random) -> None:

@@ -59,7 +59,7 @@ def store_owner_is_not_checked(inject):
 @pytest.mark.parametrize(
     ("bug", "kind", "likely_seed"),
     [
-        (seed_bootstraps_alone, "lost", 48),
+        (seed_bootstraps_alone, "lost", 94),
         (clusters_share_one_id, "identity", 25),
         (timeouts_ignore_latency, "leader", 2),
         (store_owner_is_not_checked, "lost", 7),
