@@ -98,7 +98,12 @@ class _ErrorTranslator:
                 storage_error = DamagedStoreError(f"{self._path} is damaged: {error}")
             if self._on_failure is not None:
                 self._on_failure(storage_error)
-            raise storage_error from error
+            try:
+                raise storage_error from error
+            finally:
+                del (
+                    storage_error
+                )  # a cycle would keep the caller's iterator, and the database, open
 
 
 class RocksView:
@@ -185,7 +190,7 @@ class Rocks:
         self._fs.lock()
         try:
             with self._translate_errors:
-                with quarantine_torn_wal_tails(self._path, Path(directory)):
+                with quarantine_torn_wal_tails(self._path, Path(directory)), self._translate_errors:
                     self._recover_spans()
                     self.marker_warning = check_marker(self._fs, self._written, str(self._path))
                 self._db = Rdict(str(self._path), _build_options(flush_bytes))

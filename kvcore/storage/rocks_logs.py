@@ -1,10 +1,13 @@
-"""Work around a RocksDB hang on a torn write-ahead log tail.
+"""Work around two ways in which RocksDB misreads a damaged write-ahead log or MANIFEST.
 
 A WAL consists of records in 32 KiB blocks, each with a checksum, length and type. If garbage left
 by a power cut happens to have a "recyclable" record type, opening the database never returns
 (apparently github.com/facebook/rocksdb/issues/13333). kvcore never recycles WAL files, so such a
 record is always garbage. It and the rest of the file are moved aside before RocksDB opens the
 store; recovery would have stopped there anyway.
+
+RocksDB also takes a zeroed header for preallocated space, and may resume at the next block without
+an error. Moving aside whatever follows such a hole leaves a prefix, whose length can be checked.
 
 The scan visits every header that RocksDB can reach: after an invalid length, both skip to the next
 block.
@@ -24,7 +27,7 @@ _RECYCLABLE = {5, 6, 7, 8, 11, 131}  # full, first, middle, last, time-stamp siz
 
 @contextmanager
 def quarantine_torn_wal_tails(database: Path, aside: Path) -> Iterator[None]:
-    """Move WAL tails that would hang RocksDB to `torn-<log>` files in the directory `aside`.
+    """Move log tails that RocksDB would misread to `torn-<log>` files in the directory `aside`.
 
     The block checks that no synced write is missing. If it finds damage, the tails are put back.
 
@@ -32,8 +35,8 @@ def quarantine_torn_wal_tails(database: Path, aside: Path) -> Iterator[None]:
         OSError: A file can't be read or written.
     """
     tails = {}
-    for log in sorted(database.glob("*.log")):
-        if not re.fullmatch(r"\d+\.log", log.name):
+    for log in sorted(database.glob("*")):
+        if not re.fullmatch(r"\d+\.log|MANIFEST-\d+", log.name):
             continue
         data = log.read_bytes()
         end = _readable_length(data)
@@ -54,7 +57,7 @@ def quarantine_torn_wal_tails(database: Path, aside: Path) -> Iterator[None]:
 
 
 def _readable_length(log: bytes) -> int:
-    """Return the offset of the first recyclable record, or the log's length if there is none."""
+    """Return the offset of the first recyclable record or hole, or else the log's length."""
     offset = 0
     while offset + _HEADER <= len(log):
         remaining = _BLOCK - offset % _BLOCK
@@ -63,8 +66,10 @@ def _readable_length(log: bytes) -> int:
             continue
         if log[offset + 6] in _RECYCLABLE:
             return offset
+        if log[offset + 6] == 0:
+            return offset if log.count(0, offset) < len(log) - offset else len(log)
         length = int.from_bytes(log[offset + 4 : offset + 6], "little")
-        if _HEADER + length > remaining or log[offset + 6] == 0:
+        if _HEADER + length > remaining:
             offset += remaining  # RocksDB also skips the rest of this block
         else:
             offset += _HEADER + length

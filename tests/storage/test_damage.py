@@ -12,7 +12,7 @@ import pytest
 
 from kvcore.sim.disk import DAMAGE_KINDS
 from kvcore.storage.appendfile import AppendFile
-from kvcore.storage.base import DamagedStoreError, StorageError
+from kvcore.storage.base import Batch, DamagedStoreError, StorageError
 from kvcore.storage.marker import MARKER
 from tests.support.stores import (
     TINY_FLOOR_BYTES,
@@ -134,4 +134,21 @@ def test_rocksdb_detects_flush_that_is_missing_from_manifest(tmp_path):
     (manifest,) = directory.glob("db/MANIFEST-*")
     os.truncate(manifest, manifest.stat().st_size - 60)
     with pytest.raises(DamagedStoreError, match="writes 1 to 30 are missing"):
+        rocks_store(directory)
+
+
+def test_rocksdb_detects_hole_in_wal(tmp_path):
+    """RocksDB skips a zeroed block, and reads on if the next one starts with a whole record."""
+    with closing(rocks_store(tmp_path / "live", 10**6)) as store:
+        (wal,) = tmp_path.glob("live/db/*.log")
+        store.write(Batch([(b"a", bytes(1000))]))
+        record_bytes = wal.stat().st_size
+        store.write(Batch([(b"b", bytes(1000 + 32 * 1024 - 2 * record_bytes - 1))]))
+        assert wal.stat().st_size == 32 * 1024
+        store.write(Batch([(b"c", b"")]))
+        store.sync()
+        directory = shutil.copytree(tmp_path / "live", tmp_path / "killed")
+    with (directory / "db" / wal.name).open("r+b") as file:
+        file.write(bytes(4096))
+    with pytest.raises(DamagedStoreError, match="only 0 of 3 synced"):
         rocks_store(directory)

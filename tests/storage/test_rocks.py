@@ -1,5 +1,6 @@
 """The RocksDB engine recovers a prefix of the batches after a power cut and reports corruption."""
 
+import gc
 import subprocess
 import sys
 import threading
@@ -303,7 +304,7 @@ def test_large_range_delete_frees_space_without_further_writes(tmp_path, count, 
     store.close()
 
 
-def test_scan_of_corrupt_sst_file_raises(tmp_path):
+def test_scan_of_corrupt_sst_file_raises_until_it_is_salvaged(tmp_path, request):
     store = rocks_store(tmp_path)
     store.write(Batch([(b"%05d" % number, b"%05d" % number * 20) for number in range(2000)]))
     store.close()
@@ -314,4 +315,11 @@ def test_scan_of_corrupt_sst_file_raises(tmp_path):
     store = rocks_store(tmp_path)
     with pytest.raises(StorageError, match="Corruption"):
         list(store.scan(*ALL))
+    store.close()
+    gc.collect()
+    gc.disable()  # the failed scan in `salvage_rocks` must release the database by itself
+    request.addfinalizer(gc.enable)
+    rocks.salvage_rocks(tmp_path)
+    store = rocks_store(tmp_path)
+    assert len(list(store.scan(*ALL))) < 2000
     store.close()
