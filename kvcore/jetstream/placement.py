@@ -5,6 +5,7 @@ Only the leader knows which servers are online, so it records its choice in the 
 1. Existing replicas stay on servers that are still eligible.
 2. New replicas go to the eligible online servers with the fewest replicas, with ties broken by
    name. Joining servers come last: they may take a new replica for one that they have lost.
+3. A new stream needs a majority of servers that are not joining, or it would never get a leader.
 
 A server is eligible if it is in the requested cluster and has all requested tags. When a stream
 scales down, offline replicas are dropped first and the leader's last, so the leader keeps serving.
@@ -69,7 +70,9 @@ def place_replicas(
         )
         by_name |= {server.name: server for server in current_servers}
     retained = [name for name in current_peers if name in by_name]
-    retained.sort(key=lambda name: (name != leader, not by_name[name].is_online))
+    retained.sort(
+        key=lambda name: (name != leader, not by_name[name].is_online, by_name[name].is_joining)
+    )
     retained = retained[: config.num_replicas]
     candidates = [
         server for server in eligible if server.name not in current_peers and server.is_online
@@ -79,7 +82,9 @@ def place_replicas(
         *retained,
         *(server.name for server in candidates[: config.num_replicas - len(retained)]),
     )
-    if len(chosen) < config.num_replicas:
+    joining_count = sum(by_name[name].is_joining for name in chosen)
+    lacks_founders = not current_peers and 2 * joining_count >= len(chosen)
+    if len(chosen) < config.num_replicas or lacks_founders:
         raise PlacementError(_describe_failure(config, places))
     return chosen
 

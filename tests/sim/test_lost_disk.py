@@ -1,9 +1,11 @@
 """A server that restarts with an empty disk loses no write and blocks no new bucket."""
 
 import asyncio
+from contextlib import suppress
 
 import nats.errors
 import pytest
+from nats.js.errors import APIError
 
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.node.consensus.log_store import destroy
@@ -63,6 +65,43 @@ def test_replica_rejoins_if_the_server_crashed_before_storing_it():
         assert host.node.groups["KV_b"].raft.state.hard.is_rejoining
 
     with Simulation(servers=3, seed=1) as simulation:
+        simulation.run(main())
+
+
+@pytest.mark.parametrize(("lost", "replicas"), [("n3", 1), ("n2", 1), ("n2", 2)])
+def test_scaling_down_does_not_come_to_depend_on_a_wiped_server(lost, replicas):
+    async def main():
+        js = (await simulation.connect(servers=simulation.urls[:1])).jetstream()
+        kv = await js.create_key_value(bucket="b", replicas=3)
+        for group in ("b", "_meta_"):
+            await SimulatedCluster(simulation).move_leader(group, "n1")
+        config = (await js.stream_info("KV_b")).config
+        wipe(simulation, lost)
+        simulation.slow_disk(lost, 0.2)
+        await asyncio.sleep(0.3)
+        await js.update_stream(config, num_replicas=replicas)
+        await asyncio.sleep(8)
+        assert await kv.put("k", b"v") == 1
+        assert len(simulation.host("n1").node.groups["KV_b"].members.voters) == replicas
+
+    with Simulation(servers=3, seed=1) as simulation:
+        simulation.run(main())
+
+
+def test_no_bucket_is_created_on_a_majority_of_joining_servers():
+    async def main():
+        js = (await simulation.connect()).jetstream()
+        for _ in range(3):
+            simulation.slow_disk(simulation.add_server(), 0.02)
+        for number in range(100):
+            with suppress(APIError):
+                await js.create_key_value(bucket=f"b{number}", replicas=5)
+                break
+            await asyncio.sleep(0.01)
+        streams = simulation.host("n1").node.meta.machine.streams
+        assert [bool(simulation.leader(name)) for name in streams] == [True]
+
+    with Simulation(servers=2, seed=1) as simulation:
         simulation.run(main())
 
 

@@ -13,6 +13,9 @@ applies:
 No voter is removed until all assigned servers vote, so the replica count never drops below the old
 or the new one. A permanently lost server delays only its own replacement.
 
+Lagging voters are removed first, and only once a majority of the remaining voters has caught up.
+Otherwise the group could come to depend on a server that needs the group to rejoin (ADR 0014).
+
 Listeners receive the log but remain learners.
 """
 
@@ -63,14 +66,17 @@ def next_step(
     if catching_up:
         return None
     surplus_voters = [name for name in voters if name not in target_voters]
-    for name in surplus_voters:
-        if name != leader:
-            return ChangeMembers(Members(_without(voters, name), learners))
+    current = [name for name in voters if name == leader or is_caught_up(name)]
+    if removable := _without(surplus_voters, leader):
+        name = min(removable, key=current.__contains__)
+        remaining = Members(_without(voters, name), learners)
+        can_commit = len(_without(current, name)) >= remaining.majority
+        return ChangeMembers(remaining) if can_commit else None
     successors = [name for name in voters if name in target_voters and is_caught_up(name)]
     return TransferLeadership(successors[0]) if surplus_voters and successors else None
 
 
-def _without(names: tuple[str, ...], excluded: str) -> tuple[str, ...]:
+def _without(names: Sequence[str], excluded: str) -> tuple[str, ...]:
     return tuple(name for name in names if name != excluded)
 
 
