@@ -95,7 +95,8 @@ def describe_error(settings: Settings, error: BaseException) -> str:
     flag = " and without --cluster_size" if settings.cluster.size == 1 else ""
     return (
         f"{error}. Move the store directory aside and restart with an empty one{flag}: the server "
-        "then copies its replicas from its peers. Never start a member from a backup of its store. "
+        "then copies its replicas from its peers, if they are a majority without it. Never start a "
+        "member from a backup of its store. "
         f"If no peer has the data, save what is left with: {salvage}"
     )
 

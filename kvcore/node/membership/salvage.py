@@ -96,6 +96,8 @@ def _repair_group(store: Reader, gid: int, min_applied: int) -> Batch:
     hard = HardState() if stored is None else decode_hard_state(stored)
     log = {keys.number(key): decode_entry(value) for key, value in store.scan(*keys.entries(gid))}
     has_messages = any(store.scan(*keys.messages(gid)))
+    if log:  # the record that ended a recovery may be the lost one
+        hard = hard.recovering(is_recovering=False)
     if hard.is_recovering or not (log or state or has_messages or min_applied):
         return Batch()
     applied = max(keys.applied_index(state), min(log, default=2) - 1)

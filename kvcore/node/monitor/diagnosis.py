@@ -14,7 +14,8 @@ from kvcore.node.streams.replicas import StreamReplicas
 
 _CHECK_ELECTION = (
     "If this persists, check that the members can reach each other in both directions, and that "
-    "none is paused or has a slow or full disk"
+    "none is paused or has a slow or full disk. A member that lost its store can't vote; if the "
+    "others are no majority, see 'Recover from quorum loss' in docs/clusters.md"
 )
 _CATCHING_UP = "The leader is sending it. If this persists, check this server's disk and network"
 
