@@ -66,11 +66,11 @@ def next_step(
     if catching_up:
         return None
     surplus_voters = [name for name in voters if name not in target_voters]
-    current = [name for name in voters if name == leader or is_caught_up(name)]
+    caught_up = [name for name in voters if name == leader or is_caught_up(name)]
     if removable := _without(surplus_voters, leader):
-        name = min(removable, key=current.__contains__)
+        name = next((voter for voter in removable if voter not in caught_up), removable[0])
         remaining = Members(_without(voters, name), learners)
-        can_commit = len(_without(current, name)) >= remaining.majority
+        can_commit = len(_without(caught_up, name)) >= remaining.majority
         return ChangeMembers(remaining) if can_commit else None
     successors = [name for name in voters if name in target_voters and is_caught_up(name)]
     return TransferLeadership(successors[0]) if surplus_voters and successors else None
