@@ -87,11 +87,7 @@ def move_to_backup(file: Path) -> Path:
 
 
 def _list_learner_files(course: Path) -> list[Path]:
-    fleet_example = [
-        path
-        for path in sorted(course.glob("examples/fleet/**/*"))
-        if path.is_file() and path.parent.name != "__pycache__"
-    ]
+    fleet_example = [path for path in sorted(course.glob("examples/fleet/*")) if path.is_file()]
     return [*notebooks(course), *course.glob(START_PAGE), *course.glob(GLOSSARY), *fleet_example]
 
 

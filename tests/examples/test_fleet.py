@@ -1,4 +1,4 @@
-"""The fleet example: Python and Go services watch one bucket, on kvcore and on nats-server."""
+"""The fleet example: services watch one bucket, on kvcore and on nats-server."""
 
 import asyncio
 import json
@@ -11,7 +11,7 @@ import nats
 import pytest
 
 from tests.support.fleet_example import HOME, FleetExample
-from tests.support.require import program, require
+from tests.support.require import require
 from tests.support.wait import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.nats, pytest.mark.xdist_group("fleet")]
@@ -41,7 +41,6 @@ INVALID = {
 
 @pytest.fixture(scope="module", params=["processes", "nats-processes"])
 def example(request, tmp_path_factory):
-    require("compiler")
     if request.param == "nats-processes":
         require("go")
     with closing(FleetExample(request.param, tmp_path_factory.mktemp("fleet") / "log")) as example:
@@ -51,8 +50,6 @@ def example(request, tmp_path_factory):
 def test_good_config_rolls_out_and_bad_config_rolls_back(example):
     assert example.roll_out("good", 2) == "v2: done."
     eventually(lambda: set(example.versions().values()) == {2})
-    languages = {each["language"] for each in example.state()["services"].values()}
-    assert languages == {"Python", "Go"}
 
     example.press("kill")
     assert example.roll_out("too-large", 3) == "v3: rolled back."
@@ -62,7 +59,7 @@ def test_good_config_rolls_out_and_bad_config_rolls_back(example):
     assert "v3 for 100 %" not in table
 
 
-def test_python_and_go_services_reject_same_releases(example):
+def test_services_reject_invalid_releases(example):
     async def put_each(values):
         connection = await nats.connect(example.servers)
         kv = await connection.jetstream().key_value("fleet")
@@ -108,17 +105,9 @@ KNOWN = {"release": RELEASE, "revision": 12, "confirmed_at": 1.5}
 
 
 @pytest.mark.parametrize(("kept", "version"), [(json.dumps(KNOWN), 7), ("", 1), ("{}", 1)])
-@pytest.mark.parametrize("language", ["Python", "Go"])
-def test_service_starts_from_cached_config_without_server(language, kept, version, tmp_path):
-    if language == "Go":
-        require("compiler")
-        command = [str(tmp_path / "service")]
-        build = [program("go"), "build", "-o", *command, "."]
-        subprocess.run(build, cwd=HOME / "go", check=True, capture_output=True)
-    else:
-        command = [sys.executable, str(HOME / "service.py")]
+def test_service_starts_from_cached_config_without_server(kept, version, tmp_path):
     (tmp_path / "a1.json").write_text(kept)
-    command += ["--name=a1", "--place=0", f"--dir={tmp_path}"]
+    command = [sys.executable, str(HOME / "service.py"), "--name=a1", "--place=0", f"--dir={tmp_path}"]
     offline_env = {**os.environ, "NATS_URL": "nats://127.0.0.1:1"}
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=offline_env) as service:
         assert service.stdout.readline() == f"a1 runs v{version}\n"

@@ -6,9 +6,8 @@ import re
 import subprocess
 import sys
 import urllib.request
-from pathlib import Path
 
-from tests.support.require import ROOT, program
+from tests.support.require import ROOT
 from tests.support.wait import eventually
 
 HOME = ROOT / "course" / "examples" / "fleet"
@@ -20,8 +19,7 @@ class FleetExample:
 
     def __init__(self, backend, log):
         self.log = log
-        go = str(Path(program("go")).parent)
-        env = os.environ | {"KVCORE_BACKEND": backend, "PATH": f"{os.environ['PATH']}:{go}"}
+        env = os.environ | {"KVCORE_BACKEND": backend}
         with log.open("w") as out:
             command = [sys.executable, str(HOME / "fleet.py"), "--port=0"]
             self.process = subprocess.Popen(command, env=env, stdout=out, stderr=out)

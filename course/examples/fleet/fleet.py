@@ -1,17 +1,16 @@
-"""Run three servers, nine Python and Go services, and a live rollout dashboard.
+"""Run three servers, nine services, and a live rollout dashboard.
 
     make fleet                        # on kvcore servers
     KVCORE_BACKEND=nats make fleet    # on nats-server; set NATS_URL to use an existing cluster
 
-Each service is a separate process (`service.py`, `go/`) that polls one key of one bucket. The
-services and the operator communicate only through the cluster.
+Each service is a separate process (`service.py`) that polls one key of one bucket. The services
+and the operator communicate only through the cluster.
 """
 
 import argparse
 import asyncio
 import json
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -79,7 +78,8 @@ class DemoFleet:
         await self.monitor.listen(connection)
         # The URL may contain a password, and command lines are visible to all local users.
         os.environ["NATS_URL"] = ",".join(self.cluster.urls)
-        for index, (name, command) in enumerate(zip(NAMES, self._build_commands(), strict=True)):
+        command = [sys.executable, str(HERE / "service.py")]
+        for index, name in enumerate(NAMES):
             flags = [f"--name={name}", f"--place={index * 100 // len(NAMES)}"]
             flags += [f"--memory={MEMORY_MB[name[0]]}", f"--dir={self.directory}"]
             with (self.directory / f"{name}.log").open("ab") as log:
@@ -89,17 +89,6 @@ class DemoFleet:
             asyncio.create_task(track())
             for track in (self._track_services, self._track_releases, self._track_leader)
         }
-
-    def _build_commands(self) -> list[list[str]]:
-        """Return the command for each service, alternating between Python and Go."""
-        in_python, go = [sys.executable, str(HERE / "service.py")], shutil.which("go")
-        if go is None:
-            print("Go is not installed, so all services run in Python.")
-            return [in_python] * len(NAMES)
-        print("Building the service in Go; the first build takes a minute …", flush=True)
-        in_go = str(self.directory / "service")
-        subprocess.run([go, "build", "-o", in_go, "."], cwd=HERE / "go", check=True)
-        return [[in_go] if index % 2 else in_python for index in range(len(NAMES))]
 
     def end(self) -> None:
         """Stop the background tasks and the services."""

@@ -4,7 +4,7 @@
      "next": {"version": 2, …}, "share": 50, "by": "ann 3f2a"}
 
 `stable` is the known-good configuration, and `next` is the canary. Each service has a `place` from 0
-to 99, and runs `next` if its place is below `share`. `go/release.go` is the Go equivalent.
+to 99, and runs `next` if its place is below `share`.
 """
 
 import json

@@ -40,7 +40,6 @@ class Health:
     last_seen: float
     age: float | None
     refused: int
-    language: str
 
 
 class Monitor:

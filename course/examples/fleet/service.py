@@ -3,7 +3,7 @@
     NATS_URL=nats://127.0.0.1:4222 python service.py --name a1 --place 0 --memory 512
 
 The workload is simulated: if the configured cache exceeds its memory, the service becomes unhealthy
-after one second. `go/` contains the same service in Go.
+after one second.
 """
 
 import argparse
@@ -22,7 +22,7 @@ OUT_OF_MEMORY_SECONDS = 1.0  # until a cache that is too large has filled the me
 
 
 def parse_args() -> argparse.Namespace:
-    """Parse the command line. The Go service has the same flags."""
+    """Parse the command line."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--name", required=True)
     parser.add_argument("--place", type=int, required=True, help="rollout order, 0 to 99")
@@ -52,7 +52,6 @@ async def main(args: argparse.Namespace) -> None:
             "state": "unhealthy" if is_unhealthy else "healthy",
             "age": client.age(),
             "refused": client.refused,
-            "language": "Python",
         }
         if connection.is_connected:
             await connection.publish(f"fleet.health.{args.name}", json.dumps(report).encode())
