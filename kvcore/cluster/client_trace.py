@@ -35,9 +35,6 @@ class ClientTrace:
         self._text = ""
         self._count = 0
         self._connections = 0
-        self.listener_factory: Callable[[Client], TrafficListener] | None = (
-            None  # hooks up new clients
-        )
 
     def text(self) -> str:
         """Return the trace, one record per line. It is append-only, so offsets stay valid."""
@@ -48,10 +45,7 @@ class ClientTrace:
 
     def create_client(self, operations: OperationLog) -> Client:
         """Create an unconnected nats-py client whose traffic is recorded."""
-        client = TracedClient(self, operations)
-        if self.listener_factory is not None:
-            client.listen(self.listener_factory(client))
-        return client
+        return TracedClient(self, operations)
 
     def next_connection_id(self) -> int:
         """Return the next unused connection ID."""

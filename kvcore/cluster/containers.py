@@ -271,13 +271,6 @@ class DockerCluster(RealCluster):
         """Reconnect all servers to the same peer network."""
         await asyncio.to_thread(self._assign_networks, dict.fromkeys(self._containers, "peers"))
 
-    def cut_from(self, name: str) -> Sequence[str]:
-        """Return the servers from which a server is partitioned."""
-        own = self._peer_network[name]
-        return [
-            n for n, other in self._peer_network.items() if n != name and not own == other != ""
-        ]
-
     def _assign_networks(self, assignment: dict[str, str]) -> None:
         """Attach each server to its assigned peer network; "" leaves it isolated."""
         moving = [name for name in self._containers if assignment[name] != self._peer_network[name]]

@@ -130,10 +130,6 @@ class ProcessCluster(LocalCluster):
         """Heal the partition. Connections that lost data are reopened."""
         self._fleet.heal()
 
-    def cut_from(self, name: str) -> Sequence[str]:
-        """Return the servers from which a server is partitioned."""
-        return self._fleet.cut_from(name)
-
     def _collect_client_addresses(self) -> dict[str, list[str]]:
         """Return the local socket addresses of the named clients, by name."""
         addresses: dict[str, list[str]] = {}

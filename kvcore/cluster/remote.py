@@ -14,7 +14,7 @@ from nats.aio.client import Client
 
 from kvcore.cluster import terminal
 from kvcore.cluster.base import BaseCluster, ServerCard
-from kvcore.cluster.client_trace import ClientTrace, TrafficListener
+from kvcore.cluster.client_trace import ClientTrace
 from kvcore.cluster.notebook import SHELL, current_scope
 from kvcore.sim.coroutine_stack import report_client_error
 from kvcore.sim.errors import NotSupportedError
@@ -54,16 +54,6 @@ class RealCluster(BaseCluster):
         await client.connect(**{"servers": self.urls, "error_cb": _on_client_error, **options})
         self._clients.append(client)
         return client
-
-    def listen(self, listener_factory: Callable[[Client], TrafficListener]) -> None:
-        """Attach a traffic listener to every current and future client."""
-        for client in self.clients:
-            client.listen(listener_factory(client))
-        self._client_trace.listener_factory = listener_factory
-
-    def cut_from(self, _name: str) -> Sequence[str]:
-        """Return the servers from which a server is partitioned."""
-        return ()
 
     def trace_text(self) -> str:
         """Return the traffic of this cluster's clients, in the simulator's trace format."""

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Protocol
 
+import msgspec
 from nats.aio.client import Client
 from nats.errors import Error as NatsError
 
@@ -46,12 +47,41 @@ class ReplicaStatus(FrozenStruct):
     lag: int = 0  # entries behind the leader
     is_offline: bool = False
 
-    def __repr__(self) -> str:
+    @property
+    def state(self) -> str:
+        """One of "leader", "offline", "current", or the lag, such as "3 behind"."""
         if self.is_leader:
-            return f"{self.server} leader"
+            return "leader"
         if self.is_offline:
-            return f"{self.server} offline"
-        return f"{self.server} {'current' if self.is_current else f'{self.lag} behind'}"
+            return "offline"
+        return "current" if self.is_current else f"{self.lag} behind"
+
+    def __repr__(self) -> str:
+        return f"{self.server} {self.state}"
+
+
+class _Peer(FrozenStruct):
+    name: str
+    current: bool = False
+    lag: int = 0
+    offline: bool = False
+
+
+class _ClusterInfo(FrozenStruct):
+    leader: str = ""
+    replicas: tuple[_Peer, ...] | None = None
+
+
+class _ApiError(FrozenStruct):
+    description: str = "refused"
+
+
+class _Reply(FrozenStruct):
+    """The fields that this module reads. Any client can forge a reply, so types are checked."""
+
+    error: _ApiError | None = None
+    cluster: _ClusterInfo | None = None
+    streams: tuple[str, ...] | None = None
 
 
 async def find_leader(cluster: Connectable, bucket: str) -> str:
@@ -69,7 +99,7 @@ async def _query_leader(cluster: Connectable, url: str, bucket: str) -> str:
     """Return the leader according to one server, or "" if it has none or does not reply."""
     try:
         async with connect_briefly(cluster, servers=[url], allow_reconnect=False) as client:
-            return str((await _fetch_cluster_info(client, bucket)).get("leader") or "")
+            return (await _fetch_cluster_info(client, bucket)).leader
     except (NatsError, OSError, RuntimeError):
         return ""
 
@@ -77,19 +107,25 @@ async def _query_leader(cluster: Connectable, url: str, bucket: str) -> str:
 async def list_replicas(cluster: Connectable, bucket: str) -> list[ReplicaStatus]:
     """Return the status of a bucket's replicas, sorted by server name."""
     async with connect_briefly(cluster) as client:
-        info = await _fetch_cluster_info(client, bucket)
+        return await fetch_replicas(client, bucket)
+
+
+async def fetch_replicas(client: Client, bucket: str) -> list[ReplicaStatus]:
+    """Like `list_replicas`, through an open connection."""
+    info = await _fetch_cluster_info(client, bucket)
     statuses = [
-        ReplicaStatus(
-            server=replica["name"],
-            is_current=bool(replica.get("current")),
-            lag=int(replica.get("lag", 0)),
-            is_offline=bool(replica.get("offline")),
-        )
-        for replica in info.get("replicas") or ()
+        ReplicaStatus(peer.name, is_current=peer.current, lag=peer.lag, is_offline=peer.offline)
+        for peer in info.replicas or ()
     ]
-    if info.get("leader"):
-        statuses.append(ReplicaStatus(info["leader"], is_leader=True))
+    if info.leader:
+        statuses.append(ReplicaStatus(info.leader, is_leader=True))
     return sorted(statuses, key=lambda replica: replica.server)
+
+
+async def fetch_bucket_names(client: Client) -> list[str]:
+    """Return the names of the buckets."""
+    streams = (await _request(client, "$JS.API.STREAM.NAMES", b"")).streams or ()
+    return [name.removeprefix("KV_") for name in streams if name.startswith("KV_")]
 
 
 async def step_down(cluster: Connectable, bucket: str, to: str = "") -> None:
@@ -123,19 +159,21 @@ async def remove_server(cluster: Connectable, name: str) -> None:
     )
 
 
-async def _fetch_cluster_info(client: Client, bucket: str) -> dict[str, Any]:
+async def _fetch_cluster_info(client: Client, bucket: str) -> _ClusterInfo:
     reply = await _request(client, f"$JS.API.STREAM.INFO.KV_{bucket}", b"")
-    cluster_info: dict[str, Any] = reply.get("cluster") or {}
-    return cluster_info
+    return reply.cluster or _ClusterInfo()
 
 
-async def _request(client: Client, subject: str, body: bytes) -> dict[str, Any]:
+async def _request(client: Client, subject: str, body: bytes) -> _Reply:
     message = await client.request(subject, body, timeout=_REQUEST_SECONDS)
     if not message.data:  # a status without a body: no responders
         raise RuntimeError(f"no responders for {subject}")
-    reply: dict[str, Any] = json.loads(message.data)
-    if "error" in reply:
-        raise RuntimeError(reply["error"].get("description", "refused"))
+    try:
+        reply = msgspec.json.decode(message.data, type=_Reply)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise RuntimeError(f"invalid reply to {subject}: {error}") from error
+    if reply.error:
+        raise RuntimeError(reply.error.description)
     return reply
 
 

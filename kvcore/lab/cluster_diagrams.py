@@ -1,8 +1,7 @@
 """Diagrams of a running cluster: server status cards and a bucket's log.
 
 In the simulator, cards show each server's Raft state. For real servers they show only the process
-status; `player` shows more. A bucket's log is read through the JetStream API, so it works on every
-backend.
+status. A bucket's log is read through the JetStream API, so it works on every backend.
 """
 
 from collections.abc import Iterable, Mapping

@@ -227,15 +227,6 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         ("03 cell-32", "03 cell-34", "09 cell-18", "09 cell-19", "09 cell-20"),
         _BACKENDS,
     ),
-    Expectation(
-        "verbs",
-        "power cuts and partitions in the player",
-        "buttons",
-        "a sentence",
-        "nats-server cannot be told to drop traffic, and does not report what it has synced",
-        ("04 cell-12",),
-        _BACKENDS,
-    ),
 )
 
 

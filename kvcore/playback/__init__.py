@@ -7,9 +7,9 @@ bucket.py        computes a bucket's values from applied entries
 recording.py     the events, heartbeats and timers of a run
 state.py         computes the cluster state from events
 page.py          bundles the scripts and builds a standalone HTML page
+markup.js        builds HTML, and escapes every value
 playback.js      seeks through a recording
 picture.js       draws a state
 player.js        controls, event list and table
 live.js          sends commands to the kernel
-real_servers.js  the player without playback controls
 """

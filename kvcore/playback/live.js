@@ -82,12 +82,12 @@ class KernelConnection {
   }
 
   button(label, ...commands) {
-    return `<button data-verb="${escaped(JSON.stringify(commands))}">${escaped(label)}</button>`;
+    return html`<button data-verb="${JSON.stringify(commands)}">${label}</button>`;
   }
 
   fork({ playback }) {
     const text = "This moment is in the past. Fork the run to try something else from here:";
-    return `${text} ${this.button("fork here", { do: "fork", at: playback.at })}`;
+    return html`${text} ${this.button("fork here", { do: "fork", at: playback.at })}`;
   }
 
   renderFaultButtons(player) {
@@ -100,19 +100,19 @@ class KernelConnection {
       const state = player.playback.state.machines?.[name]?.state;
       const verbs = ACTIONS_BY_STATUS[state].map((verb) => call(`${verb.replace("_", " ")} ${name}`, verb, name));
       if (player.picture.replicas[name]?.role === "leader" && state === "up") verbs.push(call("step down", "step_down", bucket));
-      return `${verbs.join("")}${call(`isolate ${name}`, "partition", [name])}${heal} <small>Shift+click: select another server</small>`;
+      return html`${verbs}${call(`isolate ${name}`, "partition", [name])}${heal} <small>Shift+click: select another server</small>`;
     }
     if (kind === "servers") {
       const { chosenServers } = player.picture;
-      return call(`partition ${chosenServers.join(" ")} from the others`, "partition", chosenServers) + heal;
+      return [call(`partition ${chosenServers.join(" ")} from the others`, "partition", chosenServers), heal];
     }
     if (kind === "link") {
       const both = this.button("cut both ways", command("cut", name, other), command("cut", other, name));
       const ways = [[name, other], [other, name]].map(([a, b]) => call(`drop messages from ${a} to ${b}`, "cut", a, b));
-      return both + ways.join("") + heal;
+      return [both, ...ways, heal];
     }
     if (kind === "client") {
-      return `<input name="call" aria-label="key, or key=value" placeholder="key=value"> <button data-call="${escaped(player.picture.chosen.slice(7))}">put or get</button>`;
+      return html`<input name="call" aria-label="key, or key=value" placeholder="key=value"> <button data-call="${player.picture.chosen.slice(7)}">put or get</button>`;
     }
     return "";
   }
@@ -137,8 +137,8 @@ export default {
       new Player(root, part);
       return () => {};
     }
-    const live = part.lacks ? new RealServerConnection(model, root) : new KernelConnection(model, root);
-    const player = part.lacks ? new RealServerPlayer(root, part, live) : new Player(root, part, live);
+    const live = new KernelConnection(model, root);
+    const player = new Player(root, part, live);
     const onMessage = (message) => live.handleUpdate(player, message);
     model.on("msg:custom", onMessage);
     let isKernelGone = false;

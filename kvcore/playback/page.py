@@ -7,7 +7,7 @@ from typing import Any
 
 from kvcore.viz.palette import stylesheet
 
-_SCRIPTS = ("playback.js", "picture.js", "player.js", "live.js", "real_servers.js")
+_SCRIPTS = ("markup.js", "playback.js", "picture.js", "player.js", "live.js")
 _PAGE = """<!doctype html>
 <html lang="en"><head><meta charset="utf-8">
 <meta name="viewport" content="width=device-width">

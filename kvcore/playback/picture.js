@@ -12,24 +12,7 @@ const TERM_TINTS_COUNT = 6; // as in palette.py
 const CLIENT_WIDTH = 150;
 
 const termTint = (term) => (term > 0 ? `term${((term - 1) % TERM_TINTS_COUNT) + 1}` : "boxed");
-const escaped = (text) => String(text).replace(/[&<>"]/g, (c) => `&#${c.charCodeAt(0)};`);
 const clipped = (text, count) => (text.length > count ? `${text.slice(0, count - 1)}…` : text);
-
-// Set an element's children from distinct HTML strings. Unchanged children are reused, which is
-// several times faster than redrawing them.
-function fill(element, texts) {
-  const before = element.known ?? new Map();
-  const holder = element.cloneNode(false);
-  holder.innerHTML = texts.filter((text) => !before.has(text)).join("");
-  const created = [...holder.children];
-  element.known = new Map(texts.map((text) => [text, before.get(text) ?? created.shift()]));
-  for (const [text, old] of before) if (!element.known.has(text)) old.remove();
-  let next = element.firstElementChild;
-  for (const child of element.known.values()) {
-    if (child === next) next = next.nextElementSibling;
-    else element.insertBefore(child, next);
-  }
-}
 
 function resize(picture, width, height) {
   picture.setAttribute("width", width);
@@ -78,7 +61,7 @@ class Picture {
     const { servers } = this.playback.recording;
     const width = this.sceneWidth;
     const names = this.clientNames();
-    const places = {};
+    const places = dictionary();
     const ringHeight = servers.length > 2 ? 140 : 0;
     const middle = servers.length > 3 ? 176 : 145;
     this.sceneHeight = middle + ringHeight / 2 + 54;
@@ -95,9 +78,9 @@ class Picture {
 
   // Return as many of the most recently active clients as fit. Application processes come first.
   clientNames() {
-    const { processes = {}, operations = {} } = this.playback.state;
+    const { processes = dictionary(), operations = {} } = this.playback.state;
     const clients = { ...processes, ...this.playback.state.clients };
-    const last = {};
+    const last = dictionary();
     for (const [number, { client }] of Object.entries(operations)) last[client] = Math.max(last[client] ?? 0, number);
     const rank = (name) => (this.processFaults(name) ? 2 : Number(name in processes));
     const latest = Object.keys(clients).sort((a, b) => rank(b) - rank(a) || last[b] - last[a]);
@@ -123,10 +106,10 @@ class Picture {
     return [
       ...links,
       ...clients.map(([name, client]) => this.wire(name, client)),
-      '<g class="moving"></g>',
+      html`<g class="moving"></g>`,
       ...servers.map((name) => this.server(name)),
       ...clients.map(([name, client]) => this.client(name, client, clients.length)),
-      '<g class="labels"></g>',
+      html`<g class="labels"></g>`,
     ];
   }
 
@@ -146,19 +129,19 @@ class Picture {
         ? `The network between ${one} and ${other} is cut: messages are dropped in both directions.`
         : `Messages from ${ways[0] ? one : other} to ${ways[0] ? other : one} are dropped; the other direction works.`;
     const [x, y] = [(a.x + b.x) / 2, (a.y + b.y) / 2];
-    const line = `x1="${a.x}" y1="${a.y}" x2="${b.x}" y2="${b.y}"`;
+    const line = html`x1="${a.x}" y1="${a.y}" x2="${b.x}" y2="${b.y}"`;
     const mark = isCut
-      ? `<text x="${x}" y="${y + 5}" text-anchor="middle" class="big lost halo">${ways[0] && ways[1] ? "‖" : "×"}</text>`
+      ? html`<text x="${x}" y="${y + 5}" text-anchor="middle" class="big lost halo">${ways[0] && ways[1] ? "‖" : "×"}</text>`
       : "";
-    return `<g ${this.buttonAttributes(`link ${one} ${other}`, description)}><line ${line} class="grip"/>
+    return html`<g ${this.buttonAttributes(`link ${one} ${other}`, description)}><line ${line} class="grip"/>
       <line ${line} class="${isCut ? "lost-edge dashed" : "link"}"/>${mark}</g>`;
   }
 
   wire(name, { server }) {
     const [a, b] = [this.places[name], this.places[server]];
-    if (!b || this.playback.state.machines?.[server]?.state !== "up") return `<g data-of="${escaped(name)}"></g>`;
+    if (!b || this.playback.state.machines?.[server]?.state !== "up") return html`<g data-of="${name}"></g>`;
     const isCut = this.isCut(name, server) || this.processFaults(name);
-    return `<line x1="${a.x}" y1="${a.y + 46}" x2="${b.x}" y2="${b.y}" class="${isCut ? "lost-edge" : "client-edge"} dotted thin"/>`;
+    return html`<line x1="${a.x}" y1="${a.y + 46}" x2="${b.x}" y2="${b.y}" class="${isCut ? "lost-edge" : "client-edge"} dotted thin"/>`;
   }
 
   get chosenServers() {
@@ -169,7 +152,7 @@ class Picture {
   buttonAttributes(key, description) {
     const isOne = key.startsWith("server ") && this.chosenServers.includes(key.slice(7));
     const chosen = isOne || this.chosen === key ? "chosen" : "";
-    return `class="thing ${chosen}" tabindex="0" role="button" data-key="${escaped(key)}" aria-label="${escaped(description)}"`;
+    return html`class="thing ${chosen}" tabindex="0" role="button" data-key="${key}" aria-label="${description}"`;
   }
 
   // If this server is a stale leader, return the leader of a later term.
@@ -193,9 +176,9 @@ class Picture {
     const isOnTop = this.playback.recording.servers.length > 3 && y < this.sceneHeight / 2;
     const labelY = isOnTop ? y - r - 11 : y + r + 20; // clear of the links
     const term = replica.term ? `term ${replica.term}` : "";
-    return `<g ${this.buttonAttributes(`server ${name}`, this.describeServer(name, machine, replica))}>
+    return html`<g ${this.buttonAttributes(`server ${name}`, this.describeServer(name, machine, replica))}>
       <circle cx="${x}" cy="${y}" r="${r}" class="node ${color}-edge ${isUp ? "" : "dashed"} ${role === "leader" ? "leads" : ""}"/>
-      <text x="${x}" y="${y + (term ? -2 : 5)}" text-anchor="middle" class="big ${isUp ? "" : "struck"}">${escaped(name)}</text>
+      <text x="${x}" y="${y + (term ? -2 : 5)}" text-anchor="middle" class="big ${isUp ? "" : "struck"}">${name}</text>
       <text x="${x}" y="${y + 12}" text-anchor="middle" class="small">${term}</text>
       <text x="${x}" y="${labelY}" text-anchor="middle" class="bold halo ${color}">${SIGNS[role] ?? ""} ${role}${replaced}${counted}</text></g>`;
   }
@@ -203,9 +186,8 @@ class Picture {
   describeServer(name, machine, replica) {
     if (machine !== "up") return `${name} ${machine === "crashed" ? "has" : "is"} ${machine}. It does not respond.`;
     if (!replica.role) return `${name} is up and has no replica of this log.`;
-    const log = replica.lag ? `It is ${replica.lag} entries behind the leader.` : `Its log ends at #${replica.last ?? 0}; its commit index is ${replica.commit ?? 0}.`;
+    const log = `Its log ends at #${replica.last ?? 0}; its commit index is ${replica.commit ?? 0}.`;
     const votes = Object.keys(replica.votes ?? {}).join(", ");
-    if (!replica.term) return `${name} is the ${replica.role}; its term is not reported. ${log}`;
     const roles = {
       leader: `${name} is the leader in term ${replica.term}${votes ? `, elected by ${votes}` : ""}: it decides the order of all writes.`,
       candidate: `${name} is a candidate in term ${replica.term}. Votes received: ${votes || "none"}.`,
@@ -231,8 +213,8 @@ class Picture {
       const request = clipped(call.text, Math.max(12, length - answer.length - 4)); // the answer matters more
       const line = clipped(`${OUTCOMES[call.outcome]} ${request}: ${answer}`, length);
       const top = y + 7 + index * 20;
-      return `<g><title>${escaped(description)}</title><rect x="${x - width / 2}" y="${top}" width="${width}" height="17" rx="8" class="pill ${color}-edge ${call.outcome === "unknown" ? "dotted" : ""}"/>
-        <text x="${x}" y="${top + 12.5}" text-anchor="middle" class="small ${color}">${escaped(line)}</text></g>`;
+      return html`<g><title>${description}</title><rect x="${x - width / 2}" y="${top}" width="${width}" height="17" rx="8" class="pill ${color}-edge ${call.outcome === "unknown" ? "dotted" : ""}"/>
+        <text x="${x}" y="${top + 12.5}" text-anchor="middle" class="small ${color}">${line}</text></g>`;
     });
     const open = own.filter((call) => call.outcome === "unknown").length;
     const isProcess = Boolean(this.playback.state.processes?.[name]);
@@ -240,8 +222,8 @@ class Picture {
     const title = faults ? `× ${name}: ${faults}` : isProcess || name.startsWith("client") ? name : `client ${name}`;
     const role = isProcess ? `an application process (${faults || "running"})` : "a client";
     const description = `${name} is ${role}${server ? `; its last request went to ${server}` : ""}. ${open ? `The outcome of ${open} of its calls is unknown: no reply arrived in time.` : "All its calls were answered."}`;
-    return `<g ${this.buttonAttributes(`client ${name}`, description)}>
-      <text x="${x}" y="${y}" text-anchor="middle" class="bold ${faults ? "lost" : "client"}">${escaped(title)}</text>${calls.join("")}</g>`;
+    return html`<g ${this.buttonAttributes(`client ${name}`, description)}>
+      <text x="${x}" y="${y}" text-anchor="middle" class="bold ${faults ? "lost" : "client"}">${title}</text>${calls}</g>`;
   }
 
   // Animate messages, heartbeats and timers between events.
@@ -257,7 +239,7 @@ class Picture {
       if (busy[`${beat.from} ${beat.to}`]) continue;
       busy[`${beat.from} ${beat.to}`] = true;
       const { x, y } = this.between(beat.from, beat.to, beat.part);
-      dots.push(`<circle cx="${x}" cy="${y}" r="2.5" class="beat"/>`);
+      dots.push(html`<circle cx="${x}" cy="${y}" r="2.5" class="beat"/>`);
     }
     const labelCounts = {};
     for (const event of playback.flights()) {
@@ -268,23 +250,23 @@ class Picture {
       const { x, y } = this.between(event.from, event.to, part);
       const color = event.lost ? "lost" : event.kind.includes("Vote") ? "candidate" : places[event.from].isClient || places[event.to].isClient ? "client" : "leader";
       const isAnswer = event.kind.endsWith("Reply") || event.kind === "answer";
-      const description = escaped(`${event.text || event.label}${event.lost ? ". This message is lost." : ""}`);
-      dots.push(`<circle cx="${x}" cy="${y}" r="6" class="thing ${isAnswer ? `hollow ${color}-edge` : color}" data-words="${description}"/>`);
+      const description = `${event.text || event.label}${event.lost ? ". This message is lost." : ""}`;
+      dots.push(html`<circle cx="${x}" cy="${y}" r="6" class="thing ${isAnswer ? `hollow ${color}-edge` : color}" data-words="${description}"/>`);
       const way = `${event.from} ${event.to}`;
       const line = (labelCounts[way] = (labelCounts[way] ?? -1) + 1);
       const text = `${event.lost ? "× " : ""}${clipped(event.label ?? "", 26)}`;
       const isCall = places[event.from].isClient || places[event.to].isClient; // label it sideways to avoid overlap
-      const at = isCall ? `x="${x + 11}" y="${y + 4 + 13 * line}"` : `x="${x}" y="${y - 10 - 13 * line}" text-anchor="middle"`;
-      labels.push(`<text ${at} class="small halo ${color}">${escaped(text)}</text>`);
+      const at = isCall ? html`x="${x + 11}" y="${y + 4 + 13 * line}"` : html`x="${x}" y="${y - 10 - 13 * line}" text-anchor="middle"`;
+      labels.push(html`<text ${at} class="small halo ${color}">${text}</text>`);
     }
     for (const [name, replica] of Object.entries(this.replicas)) {
       if (replica.role !== "follower" || playback.state.machines?.[name]?.state !== "up") continue;
       const { x, y, r } = places[name];
       const left = playback.timer(this.group, name) * 100;
-      dots.push(`<circle cx="${x}" cy="${y}" r="${r + 5}" pathLength="100" class="timer" stroke-dasharray="${left.toFixed(1)} 100" transform="rotate(-90 ${x} ${y})"/>`);
+      dots.push(html`<circle cx="${x}" cy="${y}" r="${r + 5}" pathLength="100" class="timer" stroke-dasharray="${left.toFixed(1)} 100" transform="rotate(-90 ${x} ${y})"/>`);
     }
-    this.scene.querySelector(".moving").innerHTML = dots.join("");
-    this.scene.querySelector(".labels").innerHTML = labels.join("");
+    setContent(this.scene.querySelector(".moving"), dots);
+    setContent(this.scene.querySelector(".labels"), labels);
   }
 
   // Interpolate a point between the edges of the sender and the receiver.
@@ -322,7 +304,7 @@ class Picture {
       }
       const isUp = this.playback.state.machines?.[name]?.state === "up";
       const role = isUp ? replica.role : this.playback.state.machines?.[name]?.state;
-      return `<g><text x="0" y="${top + 12}" class="bold">${escaped(name)}</text>
+      return html`<g><text x="0" y="${top + 12}" class="bold">${name}</text>
         <text x="0" y="${top + 26}" class="small ${isUp ? (role === "leader" ? "leader" : "follower") : "lost"}">${SIGNS[role] ?? ""} ${role}</text></g>`;
     });
     const [names, entries] = this.logs.children;
@@ -336,23 +318,22 @@ class Picture {
     const replica = this.replicas[server];
     const isCommitted = index <= (replica.commit ?? 0);
     const isSynced = index <= (replica.synced ?? 0) || text === "members"; // a log begins on disk
-    const ofTerm = term > 0 ? `term ${term}` : ""; // some servers don't report terms
     const refusal = text.startsWith("✗") ? " The write changed nothing: when it was applied, it was rejected or found to be a duplicate." : "";
-    const what = `#${index} ${text || "an entry"}${KINDS[text] ?? (text.endsWith(" ✕") ? " (a delete or purge)" : "")}${ofTerm && `, of ${ofTerm}`}, in the log of ${server}`;
+    const what = `#${index} ${text || "an entry"}${KINDS[text] ?? (text.endsWith(" ✕") ? " (a delete or purge)" : "")}, of term ${term}, in the log of ${server}`;
     const status = isCommitted ? `committed, as far as ${server} knows.` : `not committed as far as ${server} knows: it may still be truncated.`;
     const description = `${what}: ${status}${isSynced ? "" : ` It is not on the disk of ${server} yet: it could be lost in a power cut.`}${refusal}`;
-    const mark = isSynced || replica.truncated?.[index] ? "" : `<text x="${x + 2}" y="${top + 39}" class="small unknown">not on disk</text>`;
-    return `<g ${this.buttonAttributes(`entry ${server} ${index}`, description)}>
+    const mark = isSynced || replica.truncated?.[index] ? "" : html`<text x="${x + 2}" y="${top + 39}" class="small unknown">not on disk</text>`;
+    return html`<g ${this.buttonAttributes(`entry ${server} ${index}`, description)}>
       <rect x="${x}" y="${top}" width="${box}" height="${isCommitted ? 29 : 14}" rx="3" class="${termTint(term)}"/>
       <rect x="${x}" y="${top}" width="${box}" height="29" rx="3" class="entry ${isCommitted ? "" : "dashed"}"/>
       <text x="${x + 5}" y="${top + 11}" class="small">#${index}</text>
-      <text x="${x + box - 5}" y="${top + 11}" class="small" text-anchor="end">${ofTerm}</text>
-      <text x="${x + 5}" y="${top + 25}" class="bold">${escaped(clipped(text, Math.floor((box - 10) / 7.8)))}</text>${mark}</g>`;
+      <text x="${x + box - 5}" y="${top + 11}" class="small" text-anchor="end">term ${term}</text>
+      <text x="${x + 5}" y="${top + 25}" class="bold">${clipped(text, Math.floor((box - 10) / 7.8))}</text>${mark}</g>`;
   }
 
   removed(server, index, term, text, { x, top, box }) {
     const description = `#${index} ${text || "an entry"}, of term ${term}, was truncated from the log of ${server}, or lost with its unsynced writes.`;
-    return `<g ${this.buttonAttributes(`removed ${server} ${index}`, description)}><title>${escaped(description)}</title>
-      <text x="${x + 2}" y="${top + 39}" class="small lost">× <tspan class="struck">${escaped(clipped(text || `#${index}`, Math.floor((box - 16) / 6.6)))}</tspan></text></g>`;
+    return html`<g ${this.buttonAttributes(`removed ${server} ${index}`, description)}><title>${description}</title>
+      <text x="${x + 2}" y="${top + 39}" class="small lost">× <tspan class="struck">${clipped(text || `#${index}`, Math.floor((box - 16) / 6.6))}</tspan></text></g>`;
   }
 }

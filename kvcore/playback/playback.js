@@ -11,9 +11,14 @@
 const LOST_MICROSECONDS = 600; // how long a lost message stays visible
 const LONG_FLIGHT = 10_000; // µs; slower messages are rare and are tracked separately
 
+// An object without a prototype, in which a key such as "__proto__" is ordinary data.
+const dictionary = (entries = {}) => Object.assign(Object.create(null), entries);
+const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
+const copyAsDictionaries = (data) => JSON.parse(JSON.stringify(data), (_, value) => (isObject(value) ? dictionary(value) : value));
+
 // Apply a JSON merge patch, and return its inverse.
 function patch(state, change) {
-  const undo = {};
+  const undo = dictionary();
   for (const [name, value] of Object.entries(change)) {
     const before = state[name];
     if (value === null) {
@@ -21,7 +26,7 @@ function patch(state, change) {
       delete state[name];
     } else if (typeof value === "object") {
       if (before === undefined) undo[name] = null;
-      const inner = patch((state[name] ??= {}), value);
+      const inner = patch((state[name] ??= dictionary()), value);
       if (before !== undefined) undo[name] = inner;
     } else {
       undo[name] = before === undefined ? null : before;
@@ -44,8 +49,8 @@ function countUpTo(count, valueAt, value) {
 
 class Playback {
   constructor(part) {
-    this.recording = { events: [], beats: [], timers: {}, texts: {} };
-    this.state = {};
+    this.recording = { events: [], beats: [], timers: dictionary(), texts: dictionary() };
+    this.state = dictionary();
     this.count = 0; // number of applied events
     this.at = part.begin;
     this.undo = [];
@@ -54,22 +59,23 @@ class Playback {
 
   // Merge an update. It replaces everything from its start offset, because messages may have
   // arrived.
-  extend({ servers, seed, begin, end, state, start, events, beatsStart, beats, timers, texts }) {
+  extend(part) {
+    const { servers, seed, begin, end, state, start, events, beatsStart, beats, timers, texts } = copyAsDictionaries(part);
     const { recording } = this;
     const count = this.count;
     if (count > start) this.goTo(this.at, start);
     if (state) {
-      this.state = structuredClone(state); // the part is the whole run
+      this.state = copyAsDictionaries(state); // the part is the whole run
       recording.state = state;
     }
     recording.events.length = start;
     for (const event of events) recording.events.push(event);
     recording.beats.length = beatsStart;
     for (const value of beats) recording.beats.push(value);
-    if (start === 0) recording.timers = {};
+    if (start === 0) recording.timers = dictionary();
     for (const [group, of] of Object.entries(timers)) {
       for (const [name, times] of Object.entries(of)) {
-        ((recording.timers[group] ??= {})[name] ??= []).push(...times);
+        ((recording.timers[group] ??= dictionary())[name] ??= []).push(...times);
       }
     }
     for (const [group, of] of Object.entries(texts)) {

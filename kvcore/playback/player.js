@@ -54,22 +54,22 @@ export class Player {
 
   build() {
     const speeds = SPEEDS.map(
-      ([value, name]) => `<option value="${value}" ${value === 1 ? "selected" : ""}>${name}×</option>`,
+      ([value, name]) => html`<option value="${value}" ${value === 1 ? "selected" : ""}>${name}×</option>`,
     );
     const hasLogLines = this.playback.recording.events.some((event) => event.kind === "log");
-    const jumps = Object.keys(JUMPS).filter((name) => hasLogLines || name !== "log line").map((name) => `<button data-jump="${name}">${name}</button>`);
+    const jumps = Object.keys(JUMPS).filter((name) => hasLogLines || name !== "log line").map((name) => html`<button data-jump="${name}">${name}</button>`);
     this.root.classList.add("kv", "kv-player");
     this.root.tabIndex = 0;
     this.root.setAttribute("role", "group");
     this.root.setAttribute("aria-label", "The cluster, moment by moment");
-    this.root.innerHTML = `
+    setContent(this.root, html`
       <div class="bar">
         <button data-do="play" class="main">Play</button>
         <button data-do="back" title="one event back (←)" aria-label="one event back">‹ event</button>
         <button data-do="next" title="next event (→)" aria-label="next event">event ›</button>
         <button data-do="half" title="forward half a second (Shift+→)">½ s ›</button>
-        <span class="jumps">next ${jumps.join("")}</span>
-        <label>speed <select data-do="speed">${speeds.join("")}</select></label>
+        <span class="jumps">next ${jumps}</span>
+        <label>speed <select data-do="speed">${speeds}</select></label>
         <label>bucket <select data-do="group"></select></label>
       </div>
       <div class="scale"></div>
@@ -86,9 +86,9 @@ export class Player {
       <p class="values"></p>
       <div class="footer">
         <details class="table"><summary>Show as a table</summary><div class="twin"></div></details>
-        <details><summary>Legend</summary><ul class="signs">${LEGEND.map((item) => `<li>${item}</li>`).join("")}</ul></details>
+        <details><summary>Legend</summary><ul class="signs">${LEGEND.map((item) => html`<li>${item}</li>`)}</ul></details>
         <p class="folded"></p>
-      </div>`;
+      </div>`);
     this.part = (name) => this.root.querySelector(name);
     this.slider = this.part("input");
     this.root.addEventListener("click", (event) => this.onClick(event));
@@ -111,11 +111,8 @@ export class Player {
     const named = recording.events.map((event) => event.group).filter(Boolean);
     const groups = new Set([...Object.keys(state.groups ?? {}), ...named]);
     const name = (group) => (group === META ? "the list of buckets" : group.replace(/^KV_/, ""));
-    this.part("[data-do=group]").innerHTML = [...groups]
-      .sort()
-      .reverse()
-      .map((group) => `<option value="${escaped(group)}">${escaped(name(group))}</option>`)
-      .join("");
+    const options = [...groups].sort().reverse().map((group) => html`<option value="${group}">${name(group)}</option>`);
+    setContent(this.part("[data-do=group]"), options);
     this.part("[data-do=group]").value = this.picture.group;
   }
 
@@ -400,12 +397,12 @@ export class Player {
   }
 
   drawActions() {
-    const html = this.live ? this.live.renderActions(this) : "";
-    if (html === this.actionsHtml) return;
-    this.actionsHtml = html;
+    const actions = this.live ? this.live.renderActions(this) : "";
+    if (toHtml(actions) === this.actionsHtml) return;
+    this.actionsHtml = toHtml(actions);
     const panel = this.part(".hands");
     const verb = panel.contains(document.activeElement) ? document.activeElement.dataset.verb : "";
-    panel.innerHTML = html;
+    setContent(panel, actions);
     if (verb) (this.part(`[data-verb="${CSS.escape(verb)}"]`) ?? this.root).focus({ preventScroll: true });
   }
 
@@ -445,7 +442,7 @@ export class Player {
     this.slider.setAttribute("aria-valuetext", seconds(at));
     this.slider.dataset.at = at;
     const before = recording.begin ? `What happened before ${seconds(recording.begin)} is not shown.` : "";
-    this.part(".now").innerHTML = `<span>${before}</span><span>${seconds(at)} of ${seconds(recording.end)}</span>`;
+    setContent(this.part(".now"), html`<span>${before}</span><span>${seconds(at)} of ${seconds(recording.end)}</span>`);
   }
 
   // ---- event list, values and table
@@ -464,20 +461,20 @@ export class Player {
       if (lines.at(-1)?.event.text === event.text) lines.at(-1).times += 1;
       else lines.push({ index, event, times: 1 });
     }
-    if (!lines.length) return ["<li>Nothing has happened yet. Press Play, or event › for the first event.</li>"];
+    if (!lines.length) return [html`<li>Nothing has happened yet. Press Play, or event › for the first event.</li>`];
     this.announce(lines[0].event.text);
     return lines.map(({ index, event, times }, line) => {
       const suffix = times > 1 ? ` (${times} times)` : "";
-      return `<li ${line ? "" : 'aria-current="step"'} class="${event.kind}"><button data-event="${index}"><small>${seconds(event.at)}</small> ${escaped(event.text)}${suffix}</button></li>`;
+      return html`<li ${line ? "" : html`aria-current="step"`} class="${event.kind}"><button data-event="${index}"><small>${seconds(event.at)}</small> ${event.text}${suffix}</button></li>`;
     });
   }
 
   values() {
     const values = Object.entries(this.playback.state.groups?.[this.picture.group]?.values ?? {});
     if (!values.length) return [];
-    const more = values.length > VALUES_COUNT ? [`<i>and ${values.length - VALUES_COUNT} more</i>`] : [];
-    const chips = values.slice(0, VALUES_COUNT).map(([key, value]) => `<button data-value="${escaped(key)}"><b>${escaped(key)}</b> = ${escaped(value)}</button>`);
-    return ["<i>Committed values:</i>", ...chips, ...more];
+    const more = values.length > VALUES_COUNT ? [html`<i>and ${values.length - VALUES_COUNT} more</i>`] : [];
+    const chips = values.slice(0, VALUES_COUNT).map(([key, value]) => html`<button data-value="${key}"><b>${key}</b> = ${value}</button>`);
+    return [html`<i>Committed values:</i>`, ...chips, ...more];
   }
 
   // Describe a key's values and their commit times.
@@ -495,10 +492,10 @@ export class Player {
       const machine = this.playback.state.machines?.[name]?.state ?? "not started";
       const role = machine === "up" || machine === "paused" ? replica.role : "";
       const cells = [machine, role, replica.term, replica.last, replica.commit];
-      return `<tr><th scope="row">${escaped(name)}</th>${cells.map((cell) => `<td>${escaped(cell ?? "")}</td>`).join("")}</tr>`;
+      return html`<tr><th scope="row">${name}</th>${cells.map((cell) => html`<td>${cell ?? ""}</td>`)}</tr>`;
     });
     const head = ["server", "state", "role", "term", "last index", "commit index"];
-    this.part(".twin").innerHTML = `<table><thead><tr>${head.map((cell) => `<th scope="col">${cell}</th>`).join("")}</tr></thead><tbody>${rows.join("")}</tbody></table>`;
+    setContent(this.part(".twin"), html`<table><thead><tr>${head.map((cell) => html`<th scope="col">${cell}</th>`)}</tr></thead><tbody>${rows}</tbody></table>`);
   }
 
   // Draw the leaders' terms and the markers for elections, commits and faults above the slider.
@@ -525,17 +522,17 @@ export class Player {
         tenures.push({ name, term: replica.term, at: event.at, number });
       }
       const mark = number && event.at > recording.begin && MARKS[event.kind];
-      if (mark) marks.push(`<text data-event="${number}" x="${toX(event.at)}" y="12" text-anchor="middle" class="bold ${mark[1]}">${mark[0]}<title>${escaped(event.text)}</title></text>`);
+      if (mark) marks.push(html`<text data-event="${number}" x="${toX(event.at)}" y="12" text-anchor="middle" class="bold ${mark[1]}">${mark[0]}<title>${event.text}</title></text>`);
     }
     const drawn = tenures.map(({ name, term, at, until = recording.end, number }, count) => {
       const next = Math.min(tenures[count + 1]?.at ?? recording.end, until);
       const [x, stop, last] = [toX(at), toX(next), toX(until)];
       const label = stop - x > 110 ? `▲ ${name}, term ${term}` : stop - x > 34 ? `▲ ${name}` : "";
-      const late = last > stop + 1 ? `<rect x="${stop}" y="36" width="${last - stop}" height="3" class="leader"><title>${escaped(name)} doesn't know yet that it was replaced</title></rect>` : "";
-      return `<g data-event="${number}" class="thing"><rect x="${x}" y="17" width="${Math.max(1, stop - x - 1)}" height="17" rx="2" class="${termTint(term)}"/>
-        <text x="${x + 5}" y="29.5" class="small">${escaped(label)}</text>${late}</g>`;
+      const late = last > stop + 1 ? html`<rect x="${stop}" y="36" width="${last - stop}" height="3" class="leader"><title>${name} doesn't know yet that it was replaced</title></rect>` : "";
+      return html`<g data-event="${number}" class="thing"><rect x="${x}" y="17" width="${Math.max(1, stop - x - 1)}" height="17" rx="2" class="${termTint(term)}"/>
+        <text x="${x + 5}" y="29.5" class="small">${label}</text>${late}</g>`;
     });
-    this.part(".scale").innerHTML = `<svg width="${this.picture.width}" height="40" aria-hidden="true">${drawn.join("")}${marks.join("")}</svg>`;
+    setContent(this.part(".scale"), html`<svg width="${this.picture.width}" height="40" aria-hidden="true">${drawn}${marks}</svg>`);
     this.slider.max = Math.ceil(this.clock.total);
   }
 }

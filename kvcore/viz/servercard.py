@@ -39,7 +39,6 @@ class ServerState(FrozenStruct):
         timer: The remaining fraction of the election timeout, from 0 to 1.
         voted_for: The vote in this term, or None to hide votes.
         status: Why the server is not running, such as "paused".
-        lag: Replication lag in entries, for a real server whose log cannot be inspected.
     """
 
     name: str
@@ -54,7 +53,6 @@ class ServerState(FrozenStruct):
     votes: int = 0
     voted_for: str | None = None
     status: str = ""
-    lag: int | None = None
 
     @property
     def state(self) -> str:
@@ -75,8 +73,6 @@ class ServerState(FrozenStruct):
         if self.role == "no replica":
             return ()
         vote = () if self.voted_for is None else (("vote", self.voted_for or "none"),)
-        if self.lag is not None:
-            return (("behind by", _format_entry_count(self.lag)), *vote, ("engine", self.engine))
         if self.role == "unknown":
             return (("log end", "?"), ("commit index", "?"), *vote, ("engine", self.engine))
         return (
@@ -173,8 +169,6 @@ def state_sentence(server: ServerState) -> str:
     if server.down:
         end = "" if server.role == "unknown" else f"; its log ends at {server.log_end}"
         return f"{server.name} is {server.state}{end}."
-    if server.lag is not None:
-        return f"{server.name} is {server.role}, behind by {_format_entry_count(server.lag)}."
     if server.role == "unknown":
         return f"{server.name} is {server.status or 'up'}; its role is unknown."
     unsynced = f", {_format_entry_count(server.unsynced)} not yet synced" if server.unsynced else ""
@@ -199,7 +193,7 @@ def state_table(servers: Sequence[ServerState]) -> Table:
             server.state if server.down else ", ".join(filter(None, (server.role, server.status)))
         )
         numbers = (str(server.term), str(server.log_end), str(server.commit))
-        if server.role == "unknown" or server.lag is not None:
+        if server.role == "unknown":
             numbers = ("?", "?", "?")
         row = [server.name, state, *numbers, server.engine, _format_entry_count(server.unsynced)]
         row = [server.name, state, *("",) * 5] if server.role == "no replica" else row

@@ -143,6 +143,72 @@ def test_keys_step_from_event_to_event(page):
     assert now.inner_text() == elected
 
 
+PAYLOAD = '" data-injected="\'></title></option><img data-injected src=x onerror=alert(1)>'
+
+# Replaces each field of a recording in turn, and then each name, and draws the result.
+FIND_INJECTIONS = """async ([code, text, names, payload]) => {
+    const file = URL.createObjectURL(new Blob([code], {type: "text/javascript"}));
+    const {Player} = await import(file);
+    const fields = new Set();
+    JSON.parse(text, (key, value) => (typeof value === "object" || fields.add(key), value));
+    const withField = (field) => JSON.parse(text, (key, value) =>
+        key === field && typeof value !== "object" ? payload : value);
+    const inJson = JSON.stringify(payload).slice(1, -1);
+    const withName = (name) => JSON.parse(text.replaceAll(name, inJson));
+    const words = [...fields].filter((field) => /^[a-z]/i.test(field));
+    const parts = [...words.map((w) => [w, withField(w)]), ...names.map((n) => [n, withName(n)])];
+    const found = {injected: [], shown: []};
+    for (const [name, part] of parts) {
+        const root = document.body.appendChild(document.createElement("div"));
+        const inspect = () => {
+            if (root.querySelector("[data-injected]")) found.injected.push(name);
+            if (root.textContent.includes(payload)) found.shown.push(name);
+        };
+        try {
+            const shown = new Player(root, part);
+            root.querySelector(".table").open = true;
+            for (let count = 1; count <= part.events.length; count += 29) {
+                shown.jump(count);
+                inspect();
+            }
+            shown.observer.disconnect();
+        } catch (error) { // a value of the wrong type may stop the drawing, but nothing more
+            if (!(error instanceof TypeError || error instanceof RangeError)) throw error;
+            inspect();
+        }
+        root.remove();
+    }
+    return found;
+}"""
+
+
+def test_no_name_value_or_number_becomes_markup(page, run):
+    text = json.dumps(run[0].part())
+    names = ["n1", "app", "colour", "blue", "KV_b"]
+    found = page.evaluate(FIND_INJECTIONS, [bundle_scripts(), text, names, PAYLOAD])
+    assert found["injected"] == []
+    assert {"term", "role", "state", "last", "commit", "text", *names} <= set(found["shown"])
+
+
+@pytest.mark.parametrize("name", ["__proto__", "constructor"])
+def test_names_of_object_properties_are_ordinary_names(page, run, name):
+    text = json.dumps(run[0].part()).replace('"app"', f'"{name}"').replace("colour", name)
+    shown = page.evaluate(
+        """text => {
+            const root = document.body.appendChild(document.createElement("div"));
+            const part = JSON.parse(text);
+            const other = new player.constructor(root, part);
+            other.jump(part.events.findIndex((event) => event.kind === "fault"));
+            root.remove();
+            return {text: root.textContent, leaked: Object.keys({...Object.prototype, ...Object})};
+        }""",
+        text,
+    )
+    assert f"{name} = blue" in shown["text"]
+    assert f"client {name}" in shown["text"]
+    assert shown["leaked"] == []
+
+
 def test_discarded_view_does_not_unsubscribe_next_view(page, run):
     """JupyterLab may render an output twice while its cell runs.
 

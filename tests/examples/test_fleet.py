@@ -107,7 +107,13 @@ KNOWN = {"release": RELEASE, "revision": 12, "confirmed_at": 1.5}
 @pytest.mark.parametrize(("kept", "version"), [(json.dumps(KNOWN), 7), ("", 1), ("{}", 1)])
 def test_service_starts_from_cached_config_without_server(kept, version, tmp_path):
     (tmp_path / "a1.json").write_text(kept)
-    command = [sys.executable, str(HOME / "service.py"), "--name=a1", "--place=0", f"--dir={tmp_path}"]
+    command = [
+        sys.executable,
+        str(HOME / "service.py"),
+        "--name=a1",
+        "--place=0",
+        f"--dir={tmp_path}",
+    ]
     offline_env = {**os.environ, "NATS_URL": "nats://127.0.0.1:1"}
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=offline_env) as service:
         assert service.stdout.readline() == f"a1 runs v{version}\n"

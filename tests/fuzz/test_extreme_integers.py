@@ -96,7 +96,7 @@ class ExtremeRequests:
             f"CONSUMER.MSG.NEXT.{name}.c": rng.choice((pull, number())),
         }
         query = {"subscriptions": True, "consumer": True, "config": True}
-        query |= numbers(["offset", "limit", "cid", "entries", "state"])
+        query |= numbers(["offset", "limit", "cid", "state"])
         return rng.choice([
             *((f"$JS.API.{verb}", body, None) for verb, body in api.items()),
             (f"$SYS.REQ.SERVER.PING.{report.upper()}", query, None),
@@ -165,7 +165,7 @@ def server():
 
 @pytest.mark.parametrize("report", ["connz", "subsz", "jsz", "raftz"])
 def test_monitoring_answers_extreme_numbers(server, report):
-    for name in ("offset", "limit", "cid", "entries"):
+    for name in ("offset", "limit", "cid"):
         for number in EXTREMES:
             body = {name: number, "subscriptions": True, "streams": True}
             reply = server.request(f"$SYS.REQ.SERVER.PING.{report.upper()}", body)

@@ -129,7 +129,9 @@ def assert_outputs_match(lesson, notebook):
         tags = set(cell.metadata.get("tags", []))
         if text(cell).startswith("Skipped") or tags & {"exercise", "nbval-ignore-output"}:
             continue
-        if f"{lesson} {cell.id}" not in may_differ:
+        if re.search(r"^player\(", cell.source, re.MULTILINE):
+            assert "The animation needs the simulator" in text(cell), cell.id
+        elif f"{lesson} {cell.id}" not in may_differ:
             before = plain(text(stored[cell.id]))
             assert masked(lesson, plain(text(cell))) == masked(lesson, before), cell.id
 

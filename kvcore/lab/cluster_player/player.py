@@ -10,7 +10,7 @@ from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.cluster_diagrams import group_name, server_cards
-from kvcore.lab.cluster_player.live_player import LivePlayer
+from kvcore.lab.cluster_player.replica_table import ReplicaTable
 from kvcore.lab.cluster_player.run_player import RunPlayer
 from kvcore.limits import Nanos
 from kvcore.playback.events import EventReader
@@ -64,12 +64,13 @@ def player(
     bucket: str = "",
     *,
     since: Time | None = None,
-) -> ClusterPlayer | LivePlayer | RunPlayer:
+) -> ClusterPlayer | ReplicaTable | RunPlayer:
     """Return an interactive animation of a cluster, to display as a cell's last line.
 
     Args:
         cluster: A cluster, a finished fault-injection run, or a failure from `find_failure`.
-            Real servers show only their current state. A failed run opens at the violation.
+            A failed run opens at the violation. For real servers, the result is a table of the
+            replicas, because the animation needs the simulator.
         bucket: The bucket to show first; by default, the busiest one.
         since: Start at this `cluster.time()`, in seconds (simulator only). By default the player
             opens at the present and includes recent history.
@@ -84,7 +85,7 @@ def player(
     if isinstance(cluster, FaultRunResult | ScenarioFailure):
         return RunPlayer(cluster)
     if isinstance(cluster, RealCluster):
-        return LivePlayer(cluster, bucket)
+        return ReplicaTable(cluster, bucket)
     if not isinstance(cluster, SimulatedCluster):
         raise TypeError(f"player() expects a cluster or a fault run, not {cluster!r}")
     return ClusterPlayer(cluster, bucket, 0 if since is None else cluster.to_timestamp(since))

@@ -2,16 +2,16 @@
 
 from pathlib import Path
 
-from kvcore.lab.cluster_player.live_player import draw_cards
 from kvcore.limits import SECOND_NS
 from kvcore.playback.events import EventReader
 from kvcore.playback.page import render_page
 from kvcore.playback.recording import Recording
-from kvcore.playback.state import build_table, state_after
+from kvcore.playback.state import PlayerState, build_table, state_after
 from kvcore.testing.failure import ScenarioFailure
 from kvcore.testing.recording import record_scenario
 from kvcore.verify.fault_run import FaultRunResult
-from kvcore.viz.figure import has_widgets, show_html, show_widget
+from kvcore.viz.figure import Picture, has_widgets, show_html, show_widget
+from kvcore.viz.servercard import ServerState, state_cards
 
 _LEAD_IN_NS = SECOND_NS  # lead-in before the first operation of a violation
 
@@ -42,7 +42,7 @@ class RunPlayer:
     def _ipython_display_(self) -> None:
         recording = self._recording
         state = state_after((event.change for event in recording.events), recording.state)
-        still = draw_cards(state, recording.shown_group).html()
+        still = _draw_cards(state, recording.shown_group).html()
         if has_widgets():
             from kvcore.lab.cluster_player.widget import RecordedWidget
 
@@ -74,3 +74,29 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
     elif outcome.violations:
         recording.shown = recording.end
     return recording
+
+
+def _draw_cards(state: PlayerState, group: str) -> Picture:
+    """Draw a status card for each server's replica of a Raft group."""
+    replicas = state.get("groups", {}).get(group, {}).get("replicas", {})
+    cards = []
+    for name, machine in state["machines"].items():
+        replica = replicas.get(name, {"role": "no replica"})
+        status = "" if machine["state"] == "up" else machine["state"]
+        card = ServerState(
+            name,
+            replica["role"],
+            replica.get("term", 0),
+            log_end=replica.get("last", 0),
+            commit=replica.get("commit", 0),
+            engine="?",
+            unsynced=None,
+            down=status not in ("", "paused"),
+            status=status,
+        )
+        cards.append(card)
+    sides = {
+        tuple(peer for peer in state["machines"] if peer == name or peer not in others): None
+        for name, others in state.get("partition", {}).items()
+    }
+    return state_cards(cards, partition=tuple(sides))

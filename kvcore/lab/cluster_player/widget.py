@@ -18,21 +18,23 @@ from typing import Any
 
 import anywidget
 import traitlets
+from nats.aio.client import Client
+from nats.errors import Error as NatsError
 from nats.js.errors import InvalidKeyError
+from nats.js.kv import KeyValue
 
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.cluster_player.clicks import (
-    CLOSED,
-    ERRORS,
-    call_method,
-    format_as_python,
-    put_or_get,
-)
 from kvcore.playback.events import EventReader
 from kvcore.playback.page import bundle_scripts, bundle_styles
 from kvcore.playback.recording import Recording
 from kvcore.sim import errors
 
+_FAULT_METHODS = (
+    *("crash", "restart", "pause", "resume", "power_cut", "step_down"),
+    *("partition", "cut", "heal"),
+)
+_CLOSED = "This cluster is closed. Open a new cluster and call player() again."
+_ERRORS = (NatsError, errors.NotSupportedError, OSError, RuntimeError, TimeoutError, ValueError)
 _REWOUND = "Another player has forked this run. Run this cell again to see the new run."
 
 
@@ -76,7 +78,7 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
                 {
                     "closed": _REWOUND
                     if self.cluster.simulation.close_reason == errors.REWOUND_MESSAGE
-                    else CLOSED
+                    else _CLOSED
                 }
             )
         else:
@@ -89,14 +91,14 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
                 case "pass":
                     await asyncio.sleep(message["seconds"])
                 case "call":
-                    code = await call_method(self.cluster, message["verb"], message["arguments"])
+                    code = await _call_method(self.cluster, message["verb"], message["arguments"])
                 case "put" | "get":
                     code = await self._begin_call(message)
                 case "fork":
                     code = await self._fork(message["at"])
                 case "read":
                     self.send({"part": self._reader.recording.part()})
-        except ERRORS as error:
+        except _ERRORS as error:
             failure = f"Command failed: {error or type(error).__name__}"
         answer = {"said": code, "failed": failure, "isForked": message["do"] == "fork"}
         self.send({"part": self._reader.read()} | answer)
@@ -109,10 +111,10 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
         except ValueError:  # after a fork no client is connected
             client = await self.cluster.connect(name=name)
             line = f'client = await cluster.connect(name="{name}")\n'
-        task = asyncio.ensure_future(put_or_get(client, message))
+        task = asyncio.ensure_future(_put_or_get(client, message))
         self._tasks.add(task)
         task.add_done_callback(self._on_call_done)
-        return line + format_as_python(message)
+        return line + _format_as_python(message)
 
     def _on_call_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -143,3 +145,28 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
             get_ipython().events.unregister("post_run_cell", self._send_update)
         elif self._views > 0:
             self.send({"part": self._reader.read()})
+
+
+async def _call_method(cluster: SimulatedCluster, method: str, arguments: list[Any]) -> str:
+    """Call a cluster method and return the equivalent Python; may raise any of `_ERRORS`."""
+    if method not in _FAULT_METHODS:
+        raise ValueError(f"the player has no command {method!r}")
+    await getattr(cluster, method)(*arguments)
+    argument_list = ", ".join(map(repr, arguments)).replace("'", '"')
+    return f"await cluster.{method}({argument_list})"
+
+
+async def _put_or_get(client: Client, message: Mapping[str, Any]) -> None:
+    """Execute a put or get requested by the player; may raise any of `_ERRORS`."""
+    name = message["bucket"]  # skip the lookup, which would need a responsive server
+    bucket = KeyValue(name, f"KV_{name}", f"$KV.{name}.", client.jetstream(), direct=False)
+    if message["do"] == "put":
+        await bucket.put(message["key"], message["value"].encode())
+    else:
+        await bucket.get(message["key"])
+
+
+def _format_as_python(message: Mapping[str, Any]) -> str:
+    """Format a put or get command as a line of Python."""
+    value = f', b"{message["value"]}"' if message["do"] == "put" else ""
+    return f'await kv.{message["do"]}("{message["key"]}"{value})'

@@ -2,8 +2,7 @@
 
 `/routez` has one row per peer, because kvcore uses one link per peer where nats-server uses
 several. Its counters cover client messages, not Raft traffic. `/raftz` lists replicated groups: the
-meta group under `$SYS` and stream groups under the account. The `entries` option adds the term and
-kind of recent log entries but not their content, so monitoring access doesn't expose bucket data.
+meta group under `$SYS` and stream groups under the account.
 """
 
 from typing import Any
@@ -14,14 +13,12 @@ from kvcore.limits import Nanos
 from kvcore.node.config import NodeConfig
 from kvcore.node.consensus.group import Group
 from kvcore.node.consensus.meta_log import MetaLog
-from kvcore.node.monitor.request import Document, MonitorQuery, format_time, format_uptime
+from kvcore.node.monitor.request import Document, format_time, format_uptime
 from kvcore.node.routing.clients import ACCOUNT
 from kvcore.node.routing.route import Route
 from kvcore.node.routing.routes import Routes
 from kvcore.node.streams.replicas import StreamReplicas
 from kvcore.raft.state import Role
-
-_ENTRIES_COUNT = 100  # the maximum reported per log
 
 
 class ClusterReports:
@@ -43,33 +40,21 @@ class ClusterReports:
         self._replicas = replicas
         self._view = view
 
-    def raftz(self, query: MonitorQuery) -> Document:
+    def raftz(self) -> Document:
         """Return `/raftz`: this server's role, log position and peers in each Raft group."""
-        entry_count = max(0, min(query.number("entries"), _ENTRIES_COUNT))
         cluster = self._view
         if cluster is None:
             return {}
         streams: dict[str, object] = {}
         for replica in sorted(self._replicas, key=lambda replica: replica.name):
             if len(replica.assignment.peers) > 1:
-                details = self._describe_group(
-                    replica.group, cluster.group_info(replica.name), entry_count
-                )
+                details = self._describe_group(replica.group, cluster.group_info(replica.name))
                 streams[group_name(replica.assignment)] = {"stream": replica.name, **details}
-        meta = {
-            META_GROUP: self._describe_group(self._meta.group, cluster.meta_info(), entry_count)
-        }
+        meta = {META_GROUP: self._describe_group(self._meta.group, cluster.meta_info())}
         return {"$SYS": meta, **({ACCOUNT: streams} if streams else {})}
 
-    def _describe_group(
-        self, group: Group[Any, Any], info: GroupInfo, entry_count: int
-    ) -> dict[str, object]:
+    def _describe_group(self, group: Group[Any, Any], info: GroupInfo) -> dict[str, object]:
         state = group.raft.state
-        log = state.log
-        tail = log.slice(max(log.base, log.last_index - entry_count), log.last_index)
-        entries = {
-            str(entry.index): {"term": entry.term, "kind": entry.kind.name} for entry in tail
-        }
         return {
             "id": self._config.server_name,
             "state": group.role.name if group.role in {Role.FOLLOWER, Role.LEADER} else "CANDIDATE",
@@ -86,7 +71,6 @@ class ClusterReports:
                 peer.name: {"name": peer.name, "known": not peer.is_offline, "lag": peer.lag}
                 for peer in info.followers
             },
-            **({"entries": entries} if entry_count else {}),
         }
 
     def routez(self, now: Nanos) -> Document:

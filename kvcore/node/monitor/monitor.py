@@ -88,7 +88,7 @@ class ServerMonitor:
             case "routez":
                 return self._cluster.routez(now)
             case "raftz":
-                return self._cluster.raftz(query)
+                return self._cluster.raftz()
             case "connz":
                 return self._connections.connz(now, query)
             case "subsz":

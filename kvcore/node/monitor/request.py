@@ -67,7 +67,7 @@ QUERY_OPTIONS: Mapping[str, tuple[QueryOption, ...]] = {
     "routez": (),
     "gatewayz": (),
     "leafz": (),
-    "raftz": (QueryOption("entries", "entries", default=0),),
+    "raftz": (),
     "connz": (
         *_PAGE_OPTIONS,
         *_define_flags("auth", "subs:subscriptions", "subs-detail:subscriptions_detail"),
