@@ -1,7 +1,7 @@
 """Error reporting, result conversion and CPU limits for learner code that runs inside a server.
 
 A server can run custom consensus (`raft/custom.py`). The simulator also accepts a custom store
-(`jetstream/stream/custom.py`), log (`storage/custom.py`) or Raft rule (`sim/views.py`). An
+(`jetstream/stream/custom.py`), log (`storage/custom.py`) or Raft rule (`sim/hosts/views.py`). An
 exception, invalid result or infinite loop stops only that server, with a `CustomCodeError`.
 """
 

@@ -29,7 +29,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if option.sim_seeds is not None and option.sim_seeds < 1:
         raise pytest.UsageError("--sim-seeds must be at least 1.")
     if option.sim_faults:
-        from kvcore.sim.nemesis import read_faults
+        from kvcore.sim.faults.nemesis import read_faults
 
         try:
             read_faults(option.sim_faults)

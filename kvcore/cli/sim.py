@@ -4,7 +4,7 @@ import sys
 
 from msgspec.structs import replace
 
-from kvcore.sim.nemesis import read_faults
+from kvcore.sim.faults.nemesis import read_faults
 from kvcore.verify.fault_run import (
     OPERATIONAL_CONFIG,
     FaultRunConfig,

@@ -11,8 +11,8 @@ from typing import Any, TypeVar
 
 from kvcore.cluster.remote import run_and_close
 from kvcore.cluster.scope import RUN_SCOPE, ClusterScope
-from kvcore.sim import runner
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.loop import VirtualLoop
 
 T = TypeVar("T")
 

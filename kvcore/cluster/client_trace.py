@@ -18,7 +18,7 @@ from nats.aio.client import Client
 
 from kvcore.cluster.recording_client import OperationLog, RecordingClient
 from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.exchange_recorder import ExchangeRecorder
+from kvcore.sim.network.exchange_recorder import ExchangeRecorder
 from kvcore.trace import Field, Trace
 
 TrafficListener = Callable[[str, bytes], None]

@@ -3,7 +3,7 @@
 IPython runs each top-level statement of a cell through `run_code`. That method is replaced on the
 shell's instance: while a simulation is current, each statement, sync or async, runs on the
 simulation's event loop and not on the kernel's. A statement that opens a cluster moves to that
-cluster's loop (`sim/handoff.py`). The nested statements of magics find the loop running and are run
+cluster's loop (`sim/runtime/handoff.py`). The nested statements of magics find the loop running and are run
 as they are.
 
 An interrupted or stalled statement is canceled. A custom exception handler shows the reason instead
@@ -43,11 +43,11 @@ from typing import Any
 from nats.errors import Error as NatsError
 
 from kvcore.cluster.scope import RUN_SCOPE, ClusterScope, RealServers
-from kvcore.sim import runner
-from kvcore.sim.coroutine_stack import is_library_file, strip_library_frames
 from kvcore.sim.errors import SimulationStalled
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.coroutine_stack import is_library_file, strip_library_frames
+from kvcore.sim.runtime.user_clocks import patch_user_clocks
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.user_clocks import patch_user_clocks
 
 _SLEEP_WARNING = (
     "time.sleep blocks this notebook in real time and does not advance the simulated clock. "

@@ -17,7 +17,7 @@ from kvcore import limits
 from kvcore.cluster.replicas import INTERNAL_CLIENT
 from kvcore.frames import decode_text
 from kvcore.sim.errors import WRONG_LOOP_MESSAGE, NotSupportedError, SimulationStalled
-from kvcore.sim.kv_protocol import KEY_NOT_FOUND, KeyReply, parse_reply, parse_request
+from kvcore.sim.tracing.kv_protocol import KEY_NOT_FOUND, KeyReply, parse_reply, parse_request
 
 _BUSY_LOOP_COUNT = 10_000  # failures at one virtual instant
 # After these errors the request has certainly reached no stream.

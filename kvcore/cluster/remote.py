@@ -16,9 +16,9 @@ from kvcore.cluster import terminal
 from kvcore.cluster.base import BaseCluster, ServerCard
 from kvcore.cluster.client_trace import ClientTrace
 from kvcore.cluster.notebook import SHELL, current_scope
-from kvcore.sim.coroutine_stack import report_client_error
 from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime.coroutine_stack import report_client_error
+from kvcore.sim.runtime.loop import VirtualLoop
 
 T = TypeVar("T")
 _LOGIN_OPTIONS = (

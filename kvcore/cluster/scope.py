@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Protocol, TypeVar
 
-from kvcore.sim.handoff import Handoff
+from kvcore.sim.runtime.handoff import Handoff
 from kvcore.sim.simulation import Simulation
 
 T = TypeVar("T")

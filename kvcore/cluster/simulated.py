@@ -1,7 +1,7 @@
 """A cluster simulated in this process, in virtual time.
 
 This adapts `kvcore.sim.Simulation` to the async cluster interface, and makes it the notebook's
-current cluster. Use `kvcore.sim.views` to inspect what the servers store.
+current cluster. Use `kvcore.sim.hosts.views` to inspect what the servers store.
 """
 
 import asyncio
@@ -30,13 +30,13 @@ from kvcore.cluster.scope import ClusterScope
 from kvcore.cluster.trace_rows import MessageRow, RaftStateRow, list_messages, list_raft_states
 from kvcore.custom_code import CustomCodeError
 from kvcore.node.config import NodeConfig, RaftTimers
-from kvcore.sim.clock import to_seconds, to_timestamp
-from kvcore.sim.cpu_time import is_limited_by_caller
 from kvcore.sim.errors import REWOUND_MESSAGE, WRONG_LOOP_MESSAGE, NotSupportedError
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.hosts.views import META, ReplicaView
 from kvcore.sim.profiles import get_profile
+from kvcore.sim.runtime.clock import to_seconds, to_timestamp
+from kvcore.sim.runtime.cpu_time import is_limited_by_caller
+from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.views import META, ReplicaView
 
 T = TypeVar("T")
 _JOIN_SECONDS = 30.0

@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 
 from kvcore.limits import Nanos
-from kvcore.sim.clock import to_seconds
-from kvcore.sim.peer_messages import TracedMessage, read_messages
-from kvcore.sim.traced_replica import TracedReplica
+from kvcore.sim.runtime.clock import to_seconds
+from kvcore.sim.tracing.peer_messages import TracedMessage, read_messages
+from kvcore.sim.tracing.traced_replica import TracedReplica
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Trace, read_int
 

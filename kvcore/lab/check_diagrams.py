@@ -14,8 +14,8 @@ from kvcore.lab.client_calls import place_call
 from kvcore.lab.feedback import clip
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.state import Role, State
-from kvcore.sim.exchange_recorder import Exchange
-from kvcore.sim.kv_protocol import parse_reply, parse_request
+from kvcore.sim.network.exchange_recorder import Exchange
+from kvcore.sim.tracing.kv_protocol import parse_reply, parse_request
 from kvcore.verify.model_checker import Counterexample
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture

@@ -15,7 +15,7 @@ from kvcore.cluster.base import Time
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.node.node import Node
 from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.host import HostState
+from kvcore.sim.hosts.host import HostState
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, StripOperation
 from kvcore.viz.replay import servers_at, sides_of

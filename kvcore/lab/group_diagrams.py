@@ -17,10 +17,10 @@ from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcore.node.node import Node
 from kvcore.playback.call_text import describe
 from kvcore.raft.state import Role
-from kvcore.sim.clock import to_seconds
-from kvcore.sim.exchange_recorder import Exchange, ExchangeRecorder
-from kvcore.sim.peer_messages import MessageReader, TracedMessage
-from kvcore.sim.views import ReplicaView
+from kvcore.sim.hosts.views import ReplicaView
+from kvcore.sim.network.exchange_recorder import Exchange, ExchangeRecorder
+from kvcore.sim.runtime.clock import to_seconds
+from kvcore.sim.tracing.peer_messages import MessageReader, TracedMessage
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Trace
 from kvcore.viz.figure import Picture

@@ -20,9 +20,9 @@ from random import random
 from types import CodeType, FrameType
 from typing import TypeAlias
 
-from kvcore.sim import runner
-from kvcore.sim.coroutine_stack import is_library_file
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.coroutine_stack import is_library_file
+from kvcore.sim.runtime.loop import VirtualLoop
 
 FrameSampler: TypeAlias = Callable[[FrameType | None], None]
 

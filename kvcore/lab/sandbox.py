@@ -37,10 +37,10 @@ from kvcore.custom_code import CustomCodeError
 from kvcore.lab import traceback_text
 from kvcore.lab.sampling import interrupt, sampled
 from kvcore.lab.traceback_text import find_source_files
-from kvcore.sim.cpu_time import Moment, limited_by_caller
 from kvcore.sim.errors import SimulationStalled
-from kvcore.sim.runner import prevent_collection
-from kvcore.sim.user_clocks import patch_user_clocks
+from kvcore.sim.runtime.cpu_time import Moment, limited_by_caller
+from kvcore.sim.runtime.runner import prevent_collection
+from kvcore.sim.runtime.user_clocks import patch_user_clocks
 from kvcore.structs import FrozenStruct
 
 CALL_SECONDS = 3.0

@@ -18,7 +18,7 @@ from types import CodeType, FrameType, FunctionType, TracebackType
 
 from msgspec import Struct
 
-from kvcore.sim.coroutine_stack import is_library_file
+from kvcore.sim.runtime.coroutine_stack import is_library_file
 
 LINES_COUNT = 6
 NAMES_COUNT = 6

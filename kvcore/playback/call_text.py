@@ -4,8 +4,14 @@ A request that does not address a single key is described by its subject.
 """
 
 from kvcore.frames import decode_text
-from kvcore.sim.exchange_recorder import Exchange
-from kvcore.sim.kv_protocol import KEY_NOT_FOUND, KeyReply, KeyRequest, parse_reply, parse_request
+from kvcore.sim.network.exchange_recorder import Exchange
+from kvcore.sim.tracing.kv_protocol import (
+    KEY_NOT_FOUND,
+    KeyReply,
+    KeyRequest,
+    parse_reply,
+    parse_request,
+)
 from kvcore.structs import FrozenStruct
 from kvcore.viz.spacetime import CallOutcome
 

@@ -24,11 +24,11 @@ from kvcore.playback.message_text import (
 )
 from kvcore.playback.recording import PlayerEvent, Recording, RecordingOffset
 from kvcore.playback.state import StatePatch, prune_state, state_after
-from kvcore.sim.client_traffic import ClientTraffic, WatchDelivery
-from kvcore.sim.exchange_recorder import Exchange
-from kvcore.sim.peer_messages import MessageReader
+from kvcore.sim.network.client_traffic import ClientTraffic, WatchDelivery
+from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.traced_replica import STATUS_AFTER, TracedReplica
+from kvcore.sim.tracing.peer_messages import MessageReader
+from kvcore.sim.tracing.traced_replica import STATUS_AFTER, TracedReplica
 from kvcore.trace import Field, Trace, read_int
 from kvcore.viz.replay import sides_of
 

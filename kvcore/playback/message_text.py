@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from kvcore.playback.call_text import describe
-from kvcore.sim.exchange_recorder import Exchange
+from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.trace import Field
 
 GAVE_UP = {"outcome": "unknown", "answer": "timed out"}  # the result of an abandoned call

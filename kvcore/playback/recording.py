@@ -17,7 +17,7 @@ from typing import Any
 from msgspec import Struct
 
 from kvcore.playback.state import PlayerState, StatePatch
-from kvcore.sim.views import META
+from kvcore.sim.hosts.views import META
 
 
 class PlayerEvent(Struct):

@@ -37,21 +37,11 @@ from kvcore.node.config import ClusterConfig, NodeConfig
 from kvcore.node.effect_runner import SyncPolicy
 from kvcore.node.node import Node
 from kvcore.raft.custom import MakeConsensus
-from kvcore.sim import runner
-from kvcore.sim.client_traffic import WatchDelivery
-from kvcore.sim.coroutine_stack import report_client_error
-from kvcore.sim.disk import SimulatedDisk
 from kvcore.sim.errors import CLIENT_METHODS, CLOSED_MESSAGE, disable_methods
-from kvcore.sim.exchange_recorder import Exchange
-from kvcore.sim.host import HostState, SimulatedHost
-from kvcore.sim.journal import ClientEvent, ClientInput, Journal, MethodCall
-from kvcore.sim.loop import VirtualLoop
-from kvcore.sim.message_trace import TraceRecords
-from kvcore.sim.nats_py_patch import PATCH
-from kvcore.sim.peer_links import Pair, PeerLinks
-from kvcore.sim.process import Factories
-from kvcore.sim.profiles import ProfileName, get_profile
-from kvcore.sim.views import (
+from kvcore.sim.hosts.disk import SimulatedDisk
+from kvcore.sim.hosts.host import HostState, SimulatedHost
+from kvcore.sim.hosts.process import Factories
+from kvcore.sim.hosts.views import (
     META,
     ReplicaView,
     apply_rules,
@@ -61,6 +51,16 @@ from kvcore.sim.views import (
     transfer_leadership,
     wrap_custom_rules,
 )
+from kvcore.sim.network.client_traffic import WatchDelivery
+from kvcore.sim.network.exchange_recorder import Exchange
+from kvcore.sim.network.peer_links import Pair, PeerLinks
+from kvcore.sim.profiles import ProfileName, get_profile
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.coroutine_stack import report_client_error
+from kvcore.sim.runtime.journal import ClientEvent, ClientInput, Journal, MethodCall
+from kvcore.sim.runtime.loop import VirtualLoop
+from kvcore.sim.runtime.nats_py_patch import PATCH
+from kvcore.sim.tracing.message_trace import TraceRecords
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Storage
 from kvcore.storage.custom import CustomLogStorage, MakeLog

@@ -12,7 +12,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from kvcore.sim.application import ApplicationProcess
+    from kvcore.sim.runtime.application import ApplicationProcess
     from kvcore.testing.decorator import simulate
     from kvcore.testing.embedded import EmbeddedServer, ServerFailedError, server
     from kvcore.testing.failure import NondeterminismWarning, ScenarioFailure
@@ -35,7 +35,7 @@ __all__ = [
 ]
 # pytest imports this package at startup, and `server` must not load the simulator.
 _LAZY_EXPORTS = {
-    "kvcore.sim.application": ("ApplicationProcess",),
+    "kvcore.sim.runtime.application": ("ApplicationProcess",),
     "kvcore.testing.decorator": ("simulate",),
     "kvcore.testing.embedded": ("EmbeddedServer", "ServerFailedError", "server"),
     "kvcore.testing.failure": ("NondeterminismWarning", "ScenarioFailure"),

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS, Nanos
-from kvcore.sim.user_clocks import UserClock
+from kvcore.sim.runtime.user_clocks import UserClock
 from kvcore.testing.interception import CallRouter, find_router
 
 

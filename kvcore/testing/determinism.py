@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any
 from weakref import WeakSet
 
-from kvcore.sim.application_loop import OWNER, ApplicationLoop
+from kvcore.sim.runtime.application_loop import OWNER, ApplicationLoop
 from kvcore.testing.bindings import Namespace
 from kvcore.testing.clocks import patch_clocks
 from kvcore.testing.guards import ErrorCallback, install_guards

@@ -9,7 +9,7 @@ from textwrap import fill, indent
 from types import FrameType
 
 from kvcore.playback.page import render_page
-from kvcore.sim.nemesis import Fault
+from kvcore.sim.faults.nemesis import Fault
 from kvcore.testing.recording import record_scenario
 from kvcore.testing.run import ScenarioResult
 from kvcore.testing.timeline import TimelineEntry

@@ -16,10 +16,10 @@ from multiprocessing.process import BaseProcess
 from types import FrameType
 from typing import NoReturn
 
-from kvcore.sim.coroutine_stack import walk_await_chain
 from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.loop import VirtualLoop, list_unsupported_methods
-from kvcore.sim.user_clocks import is_user_file
+from kvcore.sim.runtime.coroutine_stack import walk_await_chain
+from kvcore.sim.runtime.loop import VirtualLoop, list_unsupported_methods
+from kvcore.sim.runtime.user_clocks import is_user_file
 from kvcore.testing.interception import CallRouter
 
 ErrorCallback = Callable[[NotSupportedError], object]

@@ -17,8 +17,8 @@ from types import BuiltinFunctionType, FrameType, FunctionType, MethodType, Modu
 from typing import Any, Literal
 from weakref import WeakKeyDictionary
 
-from kvcore.sim.loop import VirtualLoop, get_virtual_loop
-from kvcore.sim.user_clocks import UserClock
+from kvcore.sim.runtime.loop import VirtualLoop, get_virtual_loop
+from kvcore.sim.runtime.user_clocks import UserClock
 from kvcore.testing.bindings import Namespace, ValueBinding, find_bindings
 from kvcore.testing.reimport import is_in_packages
 

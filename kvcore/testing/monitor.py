@@ -9,9 +9,9 @@ from types import TracebackType
 from typing import NamedTuple
 
 from kvcore.limits import SECOND_NS
-from kvcore.sim.application import ApplicationProcess
-from kvcore.sim.application_loop import ApplicationLoop, FailedFuture, Incarnation
 from kvcore.sim.errors import NoTracebackError
+from kvcore.sim.runtime.application import ApplicationProcess
+from kvcore.sim.runtime.application_loop import ApplicationLoop, FailedFuture, Incarnation
 from kvcore.testing.timeline import ScenarioTimeline
 
 _POLL_NS = SECOND_NS // 10  # for invariants that depend on time or on the servers

@@ -14,8 +14,8 @@ from functools import partial, partialmethod
 from typing import Any, TextIO, TypeAlias
 from weakref import WeakKeyDictionary
 
-from kvcore.sim.application_loop import OWNER, ApplicationLoop, Incarnation
-from kvcore.sim.loop import get_virtual_loop
+from kvcore.sim.runtime.application_loop import OWNER, ApplicationLoop, Incarnation
+from kvcore.sim.runtime.loop import get_virtual_loop
 from kvcore.testing.monitor import ScenarioMonitor, summarize_error
 
 Wrap: TypeAlias = Callable[[Any, str, Callable[[Any], object]], None]

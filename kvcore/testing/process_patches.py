@@ -15,8 +15,8 @@ from typing import Any
 from nats.aio.client import Client
 from nats.aio.subscription import Subscription
 
-from kvcore.sim.application_loop import OWNER, ApplicationLoop
-from kvcore.sim.loop import get_virtual_loop
+from kvcore.sim.runtime.application_loop import OWNER, ApplicationLoop
+from kvcore.sim.runtime.loop import get_virtual_loop
 from kvcore.testing.monitor import ScenarioMonitor
 from kvcore.testing.output import capture_output
 

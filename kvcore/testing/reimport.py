@@ -15,7 +15,7 @@ from functools import partial
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
-from kvcore.sim.application_loop import OWNER
+from kvcore.sim.runtime.application_loop import OWNER
 from kvcore.testing.bindings import ValueBinding, bind_item, find_bindings, find_function_bindings
 
 

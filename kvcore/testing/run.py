@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any, TypeAlias
 
-from kvcore.sim.application_loop import ApplicationLoop
-from kvcore.sim.coroutine_stack import describe_wait
 from kvcore.sim.errors import SimulationStalled
-from kvcore.sim.nemesis import Fault, read_faults
+from kvcore.sim.faults.nemesis import Fault, read_faults
 from kvcore.sim.profiles import ProfileName, get_profile
+from kvcore.sim.runtime.application_loop import ApplicationLoop
+from kvcore.sim.runtime.coroutine_stack import describe_wait
 from kvcore.sim.simulation import Simulation
 from kvcore.structs import FrozenStruct
 from kvcore.testing.determinism import patch_environment

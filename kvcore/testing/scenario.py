@@ -18,10 +18,16 @@ from msgspec.structs import replace
 from nats.aio.client import Client
 
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.sim.application import ApplicationProcess
-from kvcore.sim.application_loop import OWNER, ApplicationLoop
-from kvcore.sim.nemesis import Fault, Nemesis, aim_faults, schedule_window, select_scenario_faults
-from kvcore.sim.operations import History
+from kvcore.sim.faults.nemesis import (
+    Fault,
+    Nemesis,
+    aim_faults,
+    schedule_window,
+    select_scenario_faults,
+)
+from kvcore.sim.faults.operations import History
+from kvcore.sim.runtime.application import ApplicationProcess
+from kvcore.sim.runtime.application_loop import OWNER, ApplicationLoop
 from kvcore.sim.simulation import Simulation
 from kvcore.testing.monitor import ScenarioMonitor, summarize_error
 from kvcore.verify import wire_history
@@ -172,7 +178,7 @@ class Scenario:
             seconds: The virtual time during which faults occur.
             faults: The names to choose from. The default is app-kill, app-terminate, app-pause,
                 app-partition, app-reset, crash, pause, isolate and step-down. Others, such as
-                power-cut, are described in `kvcore.sim.nemesis`.
+                power-cut, are described in `kvcore.sim.faults.nemesis`.
             count: The number of faults, by default one per 10 seconds. They may overlap.
             duration: The shortest and longest duration of a fault, in seconds. The longest should
                 exceed your lease time. A fault is shortened to fit into `seconds`, but not below

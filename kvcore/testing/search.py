@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from kvcore.cluster.cell_progress import count_progress, report_progress
-from kvcore.sim.nemesis import Fault
+from kvcore.sim.faults.nemesis import Fault
 from kvcore.structs import FrozenStruct
 from kvcore.testing.failure import ScenarioFailure, is_user_frame
 from kvcore.testing.run import ScenarioOptions, ScenarioResult, run_scenario

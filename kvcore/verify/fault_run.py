@@ -46,9 +46,7 @@ from kvcore.node.effect_runner import SyncPolicy
 from kvcore.node.node import Node
 from kvcore.raft.custom import MakeConsensus
 from kvcore.raft.state import State
-from kvcore.sim.disk import SimulatedDisk
-from kvcore.sim.host import SimulatedHost
-from kvcore.sim.nemesis import (
+from kvcore.sim.faults.nemesis import (
     DATA_LOSS,
     OPERATIONAL_FAULTS,
     SHORT_HISTORY,
@@ -59,12 +57,14 @@ from kvcore.sim.nemesis import (
     aim_faults,
     schedule,
 )
-from kvcore.sim.operations import BucketEntry, History
-from kvcore.sim.process import Factories
+from kvcore.sim.faults.operations import BucketEntry, History
+from kvcore.sim.faults.ttl_workload import STREAM, Leases
+from kvcore.sim.faults.workload import Workload, WorkloadConfig
+from kvcore.sim.hosts.disk import SimulatedDisk
+from kvcore.sim.hosts.host import SimulatedHost
+from kvcore.sim.hosts.process import Factories
 from kvcore.sim.simulation import FACTORIES, Simulation
 from kvcore.sim.startup import Startup, draw_startup, is_one_cluster
-from kvcore.sim.ttl_workload import STREAM, Leases
-from kvcore.sim.workload import Workload, WorkloadConfig
 from kvcore.structs import FrozenStruct, repr_without
 from kvcore.trace import Trace
 from kvcore.verify.history import HistoryViolation, check_history

@@ -22,7 +22,7 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from kvcore.sim.operations import BucketEntry, History, Operation, Watch
+from kvcore.sim.faults.operations import BucketEntry, History, Operation, Watch
 from kvcore.structs import FrozenStruct
 
 _OPERATION_OF = {"delete": "DEL", "purge": "PURGE"}

@@ -27,7 +27,7 @@ from typing import Literal, NamedTuple, TypeAlias
 from msgspec.structs import replace
 
 from kvcore.limits import Nanos
-from kvcore.sim.operations import History, Operation
+from kvcore.sim.faults.operations import History, Operation
 from kvcore.structs import FrozenStruct
 from kvcore.verify.shrinking import remove_unneeded
 

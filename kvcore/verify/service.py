@@ -21,10 +21,10 @@ from kvcore.node.monitor.request import build_default_query
 from kvcore.node.node import Node
 from kvcore.raft.election import last_promised
 from kvcore.raft.state import State
-from kvcore.sim.host import HostState, SimulatedHost
-from kvcore.sim.nemesis import STALLED_ELECTION_SECONDS
+from kvcore.sim.faults.nemesis import STALLED_ELECTION_SECONDS
+from kvcore.sim.faults.ttl_workload import EARLY_SECONDS, LATE_SECONDS, TTL_SECONDS, LeaseRead
+from kvcore.sim.hosts.host import HostState, SimulatedHost
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.ttl_workload import EARLY_SECONDS, LATE_SECONDS, TTL_SECONDS, LeaseRead
 from kvcore.verify.history import HistoryViolation
 
 LEADER_SECONDS = 3.0

@@ -17,10 +17,10 @@ from kvcore import limits
 from kvcore.jetstream.stream import publish_headers
 from kvcore.limits import Nanos
 from kvcore.nats.subject import matches
-from kvcore.sim.exchange_recorder import Exchange
-from kvcore.sim.kv_protocol import KeyRequest, parse_object, parse_reply, parse_request
-from kvcore.sim.operations import History, Operation, OperationKind
+from kvcore.sim.faults.operations import History, Operation, OperationKind
+from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.simulation import Simulation
+from kvcore.sim.tracing.kv_protocol import KeyRequest, parse_object, parse_reply, parse_request
 from kvcore.verify.linearizability import STEPS_COUNT, check_linearizability
 
 _NO_MESSAGE_FOUND = 10037

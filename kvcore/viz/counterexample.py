@@ -10,7 +10,7 @@ violating operation has a thick border, and a dashed line shows which operations
 from collections.abc import Sequence
 
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS, Nanos
-from kvcore.sim.operations import Operation
+from kvcore.sim.faults.operations import Operation
 from kvcore.verify.linearizability import LinearizabilityReport
 from kvcore.viz.figure import Picture, Table
 from kvcore.viz.svg import WIDTH, Canvas

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Sequence
 from typing import cast
 
 from kvcore.limits import Nanos
-from kvcore.sim.peer_messages import MessageReader
-from kvcore.sim.traced_replica import TracedReplica
+from kvcore.sim.tracing.peer_messages import MessageReader
+from kvcore.sim.tracing.traced_replica import TracedReplica
 from kvcore.trace import Trace, read_int
 from kvcore.viz.servercard import RoleLabel, ServerState
 from kvcore.viz.serverlogs import LogEntry, ServerLog

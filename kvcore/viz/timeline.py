@@ -11,7 +11,7 @@ ReadIndex confirmations. Heartbeats are counted, and drawn only on request. Snap
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from kvcore.limits import MILLISECOND_NS, Nanos
-from kvcore.sim.peer_messages import TracedMessage, read_messages
+from kvcore.sim.tracing.peer_messages import TracedMessage, read_messages
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Field, Trace, read_int
 from kvcore.viz.replay import sides_of

@@ -16,7 +16,7 @@ from kvcore.cli.recover import _open_stores, recover
 from kvcore.node.config import ClusterConfig
 from kvcore.node.consensus.identity import read_identity
 from kvcore.node.membership.recovery import StoredCluster
-from kvcore.sim.disk import DAMAGE_KINDS
+from kvcore.sim.hosts.disk import DAMAGE_KINDS
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch
 from kvcore.storage.files import OsFileSystem

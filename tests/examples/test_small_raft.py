@@ -17,7 +17,7 @@ from kvcore.cluster.remote import run_and_close
 from kvcore.lab import Cluster
 from kvcore.raft.kvcore_raft import KvcoreRaft
 from kvcore.server.load_class import LoadError, load_class
-from kvcore.sim import process
+from kvcore.sim.hosts import process
 from kvcore.sim.simulation import Simulation
 from kvcore.verify.fault_run import FaultRunConfig, fault_run
 from tests.support.real_cluster import cluster

@@ -20,9 +20,9 @@ from kvcore.lab import (
     player,
     run,
 )
-from kvcore.sim.clock import to_timestamp
 from kvcore.sim.errors import SimulationStalled
-from kvcore.sim.operations import History
+from kvcore.sim.faults.operations import History
+from kvcore.sim.runtime.clock import to_timestamp
 from tests.support.require import require
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from kvcore import limits
 from kvcore.playback.state import apply
-from kvcore.sim.nemesis import OPERATIONAL_FAULTS
+from kvcore.sim.faults.nemesis import OPERATIONAL_FAULTS
 from tests.support.observed_run import GROUP, label_write, observe_run
 
 SERVER_FAULTS = {"crash": 2, "power-cut": 2, "pause": 1, "disk": 1}

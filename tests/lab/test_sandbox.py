@@ -14,9 +14,9 @@ from course.exercises.lesson10_storage.b_fsync_order import PendingWork
 from kvcore import limits
 from kvcore.lab import sandbox, simulated_check
 from kvcore.lab.sandbox import Failure, ReturnedValue
-from kvcore.sim import runner
-from kvcore.sim.cpu_time import Moment
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.cpu_time import Moment
+from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.viz import StripEntry
 from tests.support import wrong_code
 from tests.support.wait import HANG_S

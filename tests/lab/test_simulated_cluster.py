@@ -127,7 +127,7 @@ def loop_forever(*_given):
     ],
 )
 def test_failing_rule_crashes_server_and_is_reported_once(rule, text, monkeypatch):
-    monkeypatch.setattr("kvcore.sim.process.LIMIT_SECONDS", 0.1)
+    monkeypatch.setattr("kvcore.sim.hosts.process.LIMIT_SECONDS", 0.1)
     errors = []
 
     async def timeline(cluster):

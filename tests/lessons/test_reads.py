@@ -24,7 +24,7 @@ from course.exercises.lesson07_reads.histories import (
 from course.exercises.lesson07_reads.on_nats import count_puts_until_stale
 from kvcore.cluster import run_isolated
 from kvcore.raft.rules import PAPER
-from kvcore.sim.operations import History
+from kvcore.sim.faults.operations import History
 from kvcore.verify.linearizability import check_linearizability
 
 each_seed = pytest.mark.parametrize("seed", [1, 2, 3])

@@ -16,7 +16,7 @@ from course.exercises.lesson10_storage import (
     fault_cases,
 )
 from kvcore.lab.answers import right_answers
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.verify.model_checker import Bounds
 from tests.support.require import require
 from tests.support.servers import command, running

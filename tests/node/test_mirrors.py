@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from kvcore.node.io import ClientData, Synced, TimerFired
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.memory import MemoryStorage
 from tests.support.node_harness import NodeHarness

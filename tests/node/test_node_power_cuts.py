@@ -20,7 +20,7 @@ from kvcore.node.config import NodeConfig
 from kvcore.node.consensus.group import FILE, MEMORY
 from kvcore.node.io import ClientConnected, ClientData, Synced, TimerFired
 from kvcore.node.node import Node
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage import keys
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.memory import MemoryStorage

@@ -44,7 +44,7 @@ from kvcore.server.node_config import build_node_config
 from kvcore.server.secrets import CredentialVerifier, check_signature
 from kvcore.server.settings import Settings, read
 from kvcore.server.tls import TlsError, make_context
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, StorageError
 from kvcore.storage.files import OsFileSystem

@@ -10,7 +10,7 @@ import pytest
 SCRIPT = """
 import sys
 from kvcore.verify.fault_run import FaultRunConfig, fault_run
-from kvcore.sim.workload import WorkloadConfig
+from kvcore.sim.faults.workload import WorkloadConfig
 
 work = WorkloadConfig(clients=3, watchers=1, pause=0.1)
 outcome = fault_run(int(sys.argv[1]), FaultRunConfig(work=work, count=2, duration_range=(0.3, 0.6)))

@@ -10,10 +10,10 @@ import nats.errors
 import pytest
 
 from kvcore import limits
-from kvcore.sim.host import HostState
-from kvcore.sim.nemesis import read_faults
+from kvcore.sim.faults.nemesis import read_faults
+from kvcore.sim.faults.workload import WorkloadConfig
+from kvcore.sim.hosts.host import HostState
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.workload import WorkloadConfig
 from kvcore.storage import recovery
 from kvcore.storage.base import StorageError
 from kvcore.verify.fault_run import FaultRunConfig, fault_run

@@ -14,7 +14,7 @@ from nats.js.errors import Error as JetStreamError
 from nats.js.errors import KeyNotFoundError
 
 from kvcore import limits
-from kvcore.sim.process import Factories
+from kvcore.sim.hosts.process import Factories
 from kvcore.sim.simulation import FACTORIES, Simulation
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.memory import MemoryStorage

@@ -3,7 +3,7 @@ import pytest
 from kvcore.jetstream.commands import Publish, Purge, encode
 from kvcore.node.consensus.entry_text import describe_entry
 from kvcore.raft.entry import Entry, EntryKind
-from kvcore.sim.message_trace import describe_entries
+from kvcore.sim.tracing.message_trace import describe_entries
 
 
 def entry(command=None, kind=EntryKind.COMMAND, data=b"") -> Entry:

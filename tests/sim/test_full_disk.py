@@ -7,7 +7,7 @@ import pytest
 from nats.js.errors import APIError, KeyNotFoundError
 
 from kvcore.limits import MIB
-from kvcore.sim.host import HostState
+from kvcore.sim.hosts.host import HostState
 from kvcore.sim.simulation import Simulation
 
 VALUE = bytes(100_000)

@@ -7,9 +7,9 @@ import pytest
 from nats.js.errors import KeyWrongLastSequenceError
 
 from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.exchange_recorder import ExchangeRecorder
 from kvcore.sim.interleavings import Interleavings
-from kvcore.sim.request_gate import RequestGate, get_transport, interleave
+from kvcore.sim.network.exchange_recorder import ExchangeRecorder
+from kvcore.sim.network.request_gate import RequestGate, get_transport, interleave
 from kvcore.sim.simulation import Simulation
 
 

@@ -10,9 +10,9 @@ from contextlib import suppress
 import pytest
 
 from kvcore import limits
-from kvcore.sim import runner
 from kvcore.sim.errors import NotSupportedError, SimulationStalled
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.loop import VirtualLoop
 
 
 @pytest.fixture
@@ -133,7 +133,9 @@ def test_zero_sleep_loop_reports_stall_with_line(loop):
 
 
 def test_cpu_limit_stops_infinite_loop(loop, monkeypatch):
-    monkeypatch.setattr("kvcore.sim.loop.WALL_TIME_FACTOR", 10_000)  # tolerate a busy machine
+    monkeypatch.setattr(
+        "kvcore.sim.runtime.loop.WALL_TIME_FACTOR", 10_000
+    )  # tolerate a busy machine
     loop.stall_cpu_ns = 50 * limits.MILLISECOND_NS
 
     with pytest.raises(SimulationStalled, match=r"0\.05 s of CPU.*stall_seconds=0\.15"):

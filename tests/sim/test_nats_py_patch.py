@@ -10,7 +10,7 @@ from pathlib import Path
 import nats
 import pytest
 
-from kvcore.sim.nats_py_patch import PATCHED_NAMES, UNPATCHED_NAMES, ClientPatch
+from kvcore.sim.runtime.nats_py_patch import PATCHED_NAMES, UNPATCHED_NAMES, ClientPatch
 from kvcore.sim.simulation import Simulation
 
 SOURCES = ("time", "random", "secrets", "datetime", "uuid", "sys")

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from kvcore import limits
-from kvcore.sim import runner
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.loop import VirtualLoop
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch
 from kvcore.storage.files import HAS_FALLOCATE, OsFileSystem

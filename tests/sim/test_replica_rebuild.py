@@ -10,7 +10,7 @@ import nats.errors
 import pytest
 
 from kvcore import limits
-from kvcore.sim.host import HostState
+from kvcore.sim.hosts.host import HostState
 from kvcore.sim.simulation import Simulation
 
 BUCKET = "KV_b"

@@ -11,8 +11,8 @@ from nats.js.errors import KeyNotFoundError
 from kvcore import limits
 from kvcore.node.io import PeerBehind
 from kvcore.sim.errors import NotSupportedError, SimulationStalled
-from kvcore.sim.host import HostState
-from kvcore.sim.process import Factories
+from kvcore.sim.hosts.host import HostState
+from kvcore.sim.hosts.process import Factories
 from kvcore.sim.simulation import FACTORIES, Simulation, disconnect
 from tests.support.fake_nodes import EchoNode
 

@@ -7,7 +7,7 @@ import nats
 import pytest
 
 from kvcore import limits
-from kvcore.sim.nemesis import Nemesis, read_faults
+from kvcore.sim.faults.nemesis import Nemesis, read_faults
 from kvcore.sim.simulation import Simulation
 from kvcore.testing import find_failure
 from kvcore.testing.run import run_scenario

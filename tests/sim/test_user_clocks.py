@@ -10,11 +10,11 @@ from time import monotonic
 import pytest
 
 from kvcore.lab import sandbox
-from kvcore.sim import runner
-from kvcore.sim.cpu_time import Moment
 from kvcore.sim.errors import SimulationStalled
-from kvcore.sim.loop import VirtualLoop
-from kvcore.sim.user_clocks import patch_user_clocks
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.cpu_time import Moment
+from kvcore.sim.runtime.loop import VirtualLoop
+from kvcore.sim.runtime.user_clocks import patch_user_clocks
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from kvcore.limits import COMPACT_FLOOR_BYTES, KIB, MIB
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage import appendfile
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch

@@ -6,7 +6,7 @@ from zlib import crc32
 import pytest
 
 from kvcore import limits
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, StorageError
 from kvcore.storage.files import HAS_FALLOCATE, OsFileSystem

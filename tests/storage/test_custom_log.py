@@ -6,7 +6,7 @@ from zlib import crc32
 import pytest
 
 from kvcore.custom_code import CustomCodeError
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.sim.simulation import Simulation
 from kvcore.storage.base import Batch
 from kvcore.storage.custom import CustomLogStorage

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from kvcore.sim.disk import DAMAGE_KINDS
+from kvcore.sim.hosts.disk import DAMAGE_KINDS
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, DamagedStoreError, StorageError
 from kvcore.storage.marker import MARKER

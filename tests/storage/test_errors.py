@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage import files
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, StorageError

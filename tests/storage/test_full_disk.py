@@ -8,7 +8,7 @@ import pytest
 
 from kvcore import limits
 from kvcore.limits import MIB
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.appendfile import RESERVE, AppendFile
 from kvcore.storage.base import Batch, DiskFullError
 from kvcore.storage.files import OsFileSystem

@@ -10,7 +10,7 @@ from kvcore.jetstream.commands import DeleteMessage, Expire, Publish, Purge
 from kvcore.jetstream.stream.stream import Stream
 from kvcore.limits import SECOND_NS
 from kvcore.node.consensus.snapshot_transfer import IncomingSnapshot, OutgoingSnapshot
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage import keys, memory
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch

@@ -14,7 +14,7 @@ from kvcore.node.io import (
     PeerConnected,
     PeerData,
 )
-from kvcore.sim.process import Factories
+from kvcore.sim.hosts.process import Factories
 from kvcore.sim.simulation import FACTORIES
 
 _INFO = (

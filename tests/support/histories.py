@@ -8,7 +8,7 @@ B 6-  delete k d → ?          has an unknown outcome
 
 from heapq import heappop, heappush
 
-from kvcore.sim.operations import History
+from kvcore.sim.faults.operations import History
 
 
 def parse_history(text):

@@ -11,9 +11,9 @@ from kvcore.cluster.recording_client import OperationLog, RecordingClient
 from kvcore.jetstream.commands import Publish, decode
 from kvcore.playback.events import EventReader
 from kvcore.raft.entry import EntryKind
-from kvcore.sim.nemesis import WEIGHTS, Nemesis, schedule
+from kvcore.sim.faults.nemesis import WEIGHTS, Nemesis, schedule
+from kvcore.sim.faults.workload import Workload, WorkloadConfig
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.workload import Workload, WorkloadConfig
 from kvcore.verify.fault_run import read_bucket_entries
 
 WORK = WorkloadConfig(clients=3, watchers=0, pause=0.15, has_ids=True)

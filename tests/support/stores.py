@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from random import Random
 
-from kvcore.sim.disk import SimulatedDisk, damage_bytes
+from kvcore.sim.hosts.disk import SimulatedDisk, damage_bytes
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, StorageError
 from kvcore.storage.files import OsFileSystem

@@ -29,8 +29,8 @@ import anyio.to_thread
 import pytest
 
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS
-from kvcore.sim.cpu_time import Moment
 from kvcore.sim.errors import NotSupportedError
+from kvcore.sim.runtime.cpu_time import Moment
 from kvcore.testing.run import ScenarioOptions, run_scenario
 
 START = SIMULATION_START_NS / SECOND_NS

@@ -8,9 +8,9 @@ import pytest
 from kvcore.cluster.api import Cluster
 from kvcore.cluster.simulated import run_isolated
 from kvcore.lab import run
-from kvcore.sim.nemesis import Nemesis, schedule
+from kvcore.sim.faults.nemesis import Nemesis, schedule
+from kvcore.sim.faults.workload import Workload, WorkloadConfig
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.workload import Workload, WorkloadConfig
 from kvcore.verify.fault_run import read_bucket_entries, watch_invariants
 from kvcore.verify.history import check_history
 from kvcore.verify.linearizability import check_linearizability

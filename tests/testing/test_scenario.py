@@ -13,7 +13,7 @@ import nats
 import pytest
 
 from kvcore.sim.errors import NotSupportedError, SimulationStalled
-from kvcore.sim.nemesis import Fault, read_faults
+from kvcore.sim.faults.nemesis import Fault, read_faults
 from kvcore.sim.simulation import Simulation
 from kvcore.testing.run import ScenarioOptions, run_scenario
 

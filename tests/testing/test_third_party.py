@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.sim.nemesis import read_faults
+from kvcore.sim.faults.nemesis import read_faults
 from tests.support.environments import NEWER_CLIENTS, VirtualEnvironment, find_newer_python
 
 pytestmark = pytest.mark.slow

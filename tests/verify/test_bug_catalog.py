@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from kvcore.jetstream.stream import publish
-from kvcore.sim.workload import WorkloadConfig
+from kvcore.sim.faults.workload import WorkloadConfig
 from kvcore.verify.fault_run import FaultRunConfig, fault_run
 from kvcore.verify.injected_bugs import (
     ack_before_fsync,

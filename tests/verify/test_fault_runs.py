@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from kvcore import limits
-from kvcore.sim.nemesis import PARTIAL_FAULTS, read_faults
-from kvcore.sim.workload import WorkloadConfig
+from kvcore.sim.faults.nemesis import PARTIAL_FAULTS, read_faults
+from kvcore.sim.faults.workload import WorkloadConfig
 from kvcore.verify.fault_run import FaultRunConfig
 from tests.support.seeds import seeds
 

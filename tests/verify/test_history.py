@@ -1,6 +1,6 @@
 """The history checker detects each kind of violation and accepts legal histories."""
 
-from kvcore.sim.operations import BucketEntry, History, Watch
+from kvcore.sim.faults.operations import BucketEntry, History, Watch
 from kvcore.verify.history import check_history
 
 

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from kvcore import limits
 from kvcore.raft.entry import decode_hard_state, encode_hard_state
+from kvcore.sim.faults.workload import WorkloadConfig
+from kvcore.sim.hosts.views import META
 from kvcore.sim.simulation import FACTORIES, Simulation
-from kvcore.sim.views import META
-from kvcore.sim.workload import WorkloadConfig
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.memory import MemoryStorage
 from kvcore.verify.fault_run import FaultRunConfig, fault_run, read_bucket_entries, watch_invariants

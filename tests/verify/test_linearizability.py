@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from kvcore.sim.operations import History
+from kvcore.sim.faults.operations import History
 from kvcore.verify.linearizability import check_linearizability
 from tests.support.histories import parse_history
 

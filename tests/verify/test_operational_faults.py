@@ -18,8 +18,8 @@ from kvcore.node.routing.remote_interest import RemoteInterest
 from kvcore.node.streams.lifecycle import ReplicaLifecycle
 from kvcore.raft import election
 from kvcore.raft.member import Member
-from kvcore.sim.disk import SimulatedDisk
-from kvcore.sim.nemesis import read_faults
+from kvcore.sim.faults.nemesis import read_faults
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.sim.simulation import FACTORIES
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.memory import MemoryStorage

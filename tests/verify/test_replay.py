@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from kvcore.cli.main import run
-from kvcore.sim.nemesis import OPERATIONAL_FAULTS, aim_faults, read_faults, schedule
+from kvcore.sim.faults.nemesis import OPERATIONAL_FAULTS, aim_faults, read_faults, schedule
 from kvcore.verify.fault_run import OPERATIONAL_CONFIG, FaultRunConfig, fault_run, shrink
 from tests.verify.test_injected_bugs import CONFIG, ack_before_quorum
 

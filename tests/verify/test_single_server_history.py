@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
+from kvcore.sim.faults.workload import Workload, WorkloadConfig
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.workload import Workload, WorkloadConfig
 from kvcore.verify.history import check_history
 
 pytestmark = pytest.mark.slow

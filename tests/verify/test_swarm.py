@@ -10,7 +10,7 @@ from kvcore.cli.sim import sim
 from kvcore.node.consensus import identity, meta_log
 from kvcore.node.membership import bootstrap
 from kvcore.node.routing import latency
-from kvcore.sim.nemesis import FaultName
+from kvcore.sim.faults.nemesis import FaultName
 from kvcore.verify.fault_run import draw_config, fault_run
 from tests.support.seeds import fault_run_seeds
 

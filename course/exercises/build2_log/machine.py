@@ -12,7 +12,7 @@ from course.exercises.build3_replication.run_schedule import ScheduleFailedError
 from course.exercises.lesson01_put_get.bytes_view import MAX_BYTES, bytes_view
 from kvcore.custom_code import custom_code
 from kvcore.lab.feedback import short_repr
-from kvcore.sim.disk import SimulatedDisk
+from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.custom import LogFile
 from kvcore.viz.figure import Picture
 

@@ -32,7 +32,7 @@ from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
 from kvcore.playback.call_text import describe
-from kvcore.sim.request_gate import get_transport
+from kvcore.sim.network.request_gate import get_transport
 
 CONTENDING_CLIENTS = "ABCDEF"
 MIN_ATTEMPTS, MAX_ATTEMPTS = 20, 50

@@ -29,10 +29,10 @@ from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
 from kvcore.playback.call_text import describe
-from kvcore.sim.exchange_recorder import ExchangeRecorder
 from kvcore.sim.interleavings import Interleavings
-from kvcore.sim.kv_protocol import KeyRequest, parse_request
-from kvcore.sim.request_gate import Interleaving, RequestGate, interleave
+from kvcore.sim.network.exchange_recorder import ExchangeRecorder
+from kvcore.sim.network.request_gate import Interleaving, RequestGate, interleave
+from kvcore.sim.tracing.kv_protocol import KeyRequest, parse_request
 
 Page: TypeAlias = tuple[bytes, bytes]
 Scenario: TypeAlias = Callable[["_Site"], Awaitable[None]]

@@ -24,8 +24,8 @@ from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
 from kvcore.playback.call_text import describe
-from kvcore.sim.exchange_recorder import ExchangeRecorder
-from kvcore.sim.request_gate import RequestGate, get_transport
+from kvcore.sim.network.exchange_recorder import ExchangeRecorder
+from kvcore.sim.network.request_gate import RequestGate, get_transport
 from kvcore.structs import FrozenStruct
 
 DONE, NOT_DONE, UNKNOWN = "done", "not done", "unknown"

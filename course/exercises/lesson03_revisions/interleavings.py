@@ -20,9 +20,9 @@ from kvcore.cluster import BaseCluster
 from kvcore.lab.feedback import short_repr
 from kvcore.lab.simulated_check import call_answer
 from kvcore.playback.call_text import describe
-from kvcore.sim.exchange_recorder import Exchange, ExchangeRecorder
 from kvcore.sim.interleavings import Interleavings
-from kvcore.sim.request_gate import Interleaving, RequestGate, interleave
+from kvcore.sim.network.exchange_recorder import Exchange, ExchangeRecorder
+from kvcore.sim.network.request_gate import Interleaving, RequestGate, interleave
 from kvcore.structs import FrozenStruct
 
 Increment: TypeAlias = Callable[[KeyValue, str], Awaitable[Any]]

@@ -21,8 +21,8 @@ from kvcore.lab.answers import solution
 from kvcore.lab.exercise import Exercise
 from kvcore.lab.feedback import Verdict, VerdictStatus
 from kvcore.lab.simulated_check import in_simulation
-from kvcore.sim.request_gate import RequestGate
-from kvcore.sim.views import ReplicaView
+from kvcore.sim.hosts.views import ReplicaView
+from kvcore.sim.network.request_gate import RequestGate
 from kvcore.structs import FrozenStruct
 
 BUCKET, KEY = "prices", "tea"

@@ -33,9 +33,9 @@ from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
 from kvcore.limits import SECOND_NS
 from kvcore.playback.call_text import describe
-from kvcore.sim.exchange_recorder import Exchange, ExchangeRecorder
-from kvcore.sim.operations import BucketEntry
-from kvcore.sim.request_gate import RequestGate, get_transport
+from kvcore.sim.faults.operations import BucketEntry
+from kvcore.sim.network.exchange_recorder import Exchange, ExchangeRecorder
+from kvcore.sim.network.request_gate import RequestGate, get_transport
 from kvcore.verify.history import check_history
 
 MAX_REQUESTS = 300

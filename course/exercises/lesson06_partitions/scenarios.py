@@ -15,7 +15,7 @@ from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.group_diagrams import group_logs
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS, Nanos
-from kvcore.sim.operations import BucketEntry, History
+from kvcore.sim.faults.operations import BucketEntry, History
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Trace
 from kvcore.verify.history import HistoryViolation, check_history

@@ -19,7 +19,7 @@ from kvcore.custom_code import from_numpy
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.sim.operations import Operation
+from kvcore.sim.faults.operations import Operation
 
 _RANDOM_COUNT = 25  # for each seed
 

@@ -15,7 +15,7 @@ from course.exercises.lesson12_testing.fault_runs import (
 from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.sim.nemesis import Fault
+from kvcore.sim.faults.nemesis import Fault
 
 CORRECT = "correct"
 _FORMAT = 'a seed and faults, such as (3, "crash, pause"), or "correct"'

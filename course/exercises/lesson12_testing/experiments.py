@@ -13,8 +13,8 @@ from kvcore.lab.feedback import print_message
 from kvcore.lab.panels import render_prose, render_python, show_panel
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.limits import MILLISECOND_NS, Nanos
-from kvcore.sim.nemesis import Fault
-from kvcore.sim.operations import History, Operation
+from kvcore.sim.faults.nemesis import Fault
+from kvcore.sim.faults.operations import History, Operation
 from kvcore.trace import Trace
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.verify.linearizability import LinearizabilityReport, check_linearizability

@@ -22,9 +22,9 @@ from nats.js.errors import NotFoundError
 from course.exercises.lesson12_testing.builds import get_change
 from kvcore.cluster import BaseCluster
 from kvcore.limits import MICROSECOND_NS
-from kvcore.sim.nemesis import Fault, FaultName, read_faults
-from kvcore.sim.operations import History
-from kvcore.sim.workload import Workload, WorkloadConfig
+from kvcore.sim.faults.nemesis import Fault, FaultName, read_faults
+from kvcore.sim.faults.operations import History
+from kvcore.sim.faults.workload import Workload, WorkloadConfig
 from kvcore.verify.fault_run import FaultRunConfig, FaultRunResult, fault_run
 
 BUCKET = "b"

@@ -8,8 +8,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from kvcore.sim.clock import to_timestamp
-from kvcore.sim.operations import History, Operation, OperationResult
+from kvcore.sim.faults.operations import History, Operation, OperationResult
+from kvcore.sim.runtime.clock import to_timestamp
 from kvcore.verify.linearizability import check_linearizability
 from kvcore.viz.counterexample import draw_operations
 from kvcore.viz.figure import Picture

@@ -24,9 +24,9 @@ from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.simulated_check import call_answer, in_simulation
 from kvcore.lab.traceback_text import find_source_files, format_error_line
 from kvcore.playback.call_text import describe
-from kvcore.sim.exchange_recorder import ExchangeRecorder
 from kvcore.sim.interleavings import Interleavings
-from kvcore.sim.request_gate import RequestGate, interleave
+from kvcore.sim.network.exchange_recorder import ExchangeRecorder
+from kvcore.sim.network.request_gate import RequestGate, interleave
 
 TTL_SECONDS = 10
 MAX_ACQUIRE_SECONDS = 4.0

@@ -17,7 +17,7 @@ from nats.js.kv import KeyValue
 
 from course.exercises.lesson03_revisions.interleavings import advance_to_write
 from course.exercises.lesson13_leases.job import Job, Tenure
-from kvcore.sim.request_gate import RequestGate, get_transport
+from kvcore.sim.network.request_gate import RequestGate, get_transport
 from kvcore.testing import ApplicationProcess, Scenario
 
 BUCKET = "leases"

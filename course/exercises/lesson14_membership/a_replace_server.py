@@ -21,7 +21,7 @@ from kvcore.lab.answers import solution, wrong_answer
 from kvcore.lab.exercise import exercise
 from kvcore.lab.feedback import Verdict, not_yet, passed
 from kvcore.lab.simulated_check import call_answer, in_simulation
-from kvcore.sim.views import META
+from kvcore.sim.hosts.views import META
 
 SLOW_COPY = "the copy stalls"
 OUTAGE = "two servers reboot during the copy"

@@ -10,7 +10,7 @@ from nats.aio.client import Client
 from nats.js.kv import KeyValue
 
 from course.exercises.lesson15_fleet.fleet import BUCKET
-from kvcore.sim.request_gate import RequestGate, get_transport
+from kvcore.sim.network.request_gate import RequestGate, get_transport
 from kvcore.sim.simulation import disconnect
 
 ACK_DELAY_SECONDS = 1.5  # longer than every client's timeout

@@ -16,7 +16,7 @@ from kvcore.limits import Nanos
 from kvcore.playback.events import EventReader
 from kvcore.playback.page import render_page
 from kvcore.playback.state import build_table, state_after
-from kvcore.sim.views import META
+from kvcore.sim.hosts.views import META
 from kvcore.testing.failure import ScenarioFailure
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.viz.figure import has_widgets, show_html, show_widget

@@ -14,7 +14,7 @@ from pathlib import Path
 from types import FrameType, TracebackType
 from typing import Any
 
-_ROOT = Path(__file__).resolve().parents[2]
+_ROOT = Path(__file__).resolve().parents[3]
 _LIBRARY_PATHS = (
     str(Path(os.__file__).parent),  # not sysconfig's: in a browser this is a zip file
     sysconfig.get_path("purelib").replace("//", "/"),  # starts with "//" in a browser

@@ -16,9 +16,9 @@ import types
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from kvcore.sim import runner
 from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.loop import VirtualLoop
 
 T = TypeVar("T")
 _NOT_STARTED = object()

@@ -46,7 +46,7 @@ from kvcore.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from kvcore.sim.traced_replica import STATE_CHANGES
+from kvcore.sim.tracing.traced_replica import STATE_CHANGES
 from kvcore.trace import Field, Trace
 
 _MAX_DESCRIBED_ENTRIES = 32

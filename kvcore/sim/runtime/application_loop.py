@@ -18,9 +18,9 @@ from typing import Any, NoReturn
 
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.loop import VirtualLoop, is_called_by_nats_py
-from kvcore.sim.runner import prevent_collection
-from kvcore.sim.transport import Transport
+from kvcore.sim.network.transport import Transport
+from kvcore.sim.runtime.loop import VirtualLoop, is_called_by_nats_py
+from kvcore.sim.runtime.runner import prevent_collection
 
 _EPHEMERAL_PORT = 49_152
 _MAX_SLEEPS_WITHOUT_AWAIT = 10_000

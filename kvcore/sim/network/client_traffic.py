@@ -21,8 +21,8 @@ from nats.aio.client import Client
 
 from kvcore import limits
 from kvcore.limits import Nanos
-from kvcore.sim.exchange_recorder import Exchange, ExchangeLog, parse_requests
-from kvcore.sim.transport import Channel
+from kvcore.sim.network.exchange_recorder import Exchange, ExchangeLog, parse_requests
+from kvcore.sim.network.transport import Channel
 from kvcore.structs import FrozenStruct
 
 _CONTROL_PREFIXES = (b"PI", b"PO", b"IN", b"+O")  # PING, PONG, INFO, +OK

@@ -22,9 +22,9 @@ from contextlib import contextmanager, nullcontext
 from types import FrameType
 from typing import Any, TypeVar
 
-from kvcore.sim.coroutine_stack import describe_wait
 from kvcore.sim.errors import SimulationStalled
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime.coroutine_stack import describe_wait
+from kvcore.sim.runtime.loop import VirtualLoop
 
 T = TypeVar("T")
 _BUSY_SECONDS = 0.1  # after this long without an await, code counts as busy

@@ -18,7 +18,7 @@ from collections.abc import MutableSequence
 from typing import Any
 
 from kvcore import limits
-from kvcore.sim.loop import get_virtual_loop
+from kvcore.sim.runtime.loop import get_virtual_loop
 
 
 class _Time:

@@ -15,9 +15,9 @@ from random import Random
 
 from kvcore import limits
 from kvcore.limits import Nanos
-from kvcore.sim.client_traffic import ClientTraffic
 from kvcore.sim.errors import make_unsupported_error
-from kvcore.sim.transport import Channel, NetworkClock, Transport
+from kvcore.sim.network.client_traffic import ClientTraffic
+from kvcore.sim.network.transport import Channel, NetworkClock, Transport
 
 _HIGHEST_CLIENT_PORT = 60_999
 

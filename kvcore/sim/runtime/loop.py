@@ -35,9 +35,9 @@ from typing import Any, TypeVar
 
 from kvcore import limits
 from kvcore.limits import Nanos
-from kvcore.sim.cpu_time import WALL_TIME_FACTOR, Moment
 from kvcore.sim.errors import SimulationStalled, make_unsupported_error
-from kvcore.sim.network import Network
+from kvcore.sim.network.client_network import Network
+from kvcore.sim.runtime.cpu_time import WALL_TIME_FACTOR, Moment
 
 T = TypeVar("T")
 _END_OF_SLEEP = asyncio.futures._set_result_unless_cancelled  # type: ignore[attr-defined] # noqa: SLF001
@@ -379,7 +379,7 @@ def is_called_by_nats_py(frame: FrameType | None) -> bool:
     """Return whether the nearest caller outside asyncio is nats-py."""
     while frame is not None:
         module = frame.f_globals.get("__name__", "")
-        if not module.startswith(("asyncio.", "kvcore.sim.loop")):
+        if not module.startswith(("asyncio.", "kvcore.sim.runtime.loop")):
             return bool(module.startswith("nats."))
         frame = frame.f_back
     return False

@@ -23,7 +23,7 @@ from msgspec import Struct
 from nats.aio.client import Client
 
 from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.transport import Channel, Transport
+from kvcore.sim.network.transport import Channel, Transport
 
 IDLE_TIMEOUT_SECONDS = 1.0
 MAX_REQUESTS = 200

@@ -26,7 +26,7 @@ from typing import Protocol, TypeAlias
 from kvcore import limits
 from kvcore.limits import Nanos
 from kvcore.node.io import Event, PeerClosed, PeerConnected, PeerData, RouteResolved
-from kvcore.sim.transport import NetworkClock
+from kvcore.sim.network.transport import NetworkClock
 
 _DIAL_TRIPS = 3
 

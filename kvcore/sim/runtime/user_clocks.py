@@ -14,9 +14,9 @@ from types import BuiltinFunctionType, ModuleType
 from typing import Any
 
 from kvcore.limits import SECOND_NS, Nanos
-from kvcore.sim.coroutine_stack import is_library_file
 from kvcore.sim.errors import SimulationStalled
-from kvcore.sim.loop import VirtualLoop, get_virtual_loop
+from kvcore.sim.runtime.coroutine_stack import is_library_file
+from kvcore.sim.runtime.loop import VirtualLoop, get_virtual_loop
 
 _MAX_READS_PER_INSTANT = 100_000
 # Packages can live outside this environment, and timeit reads the clock from generated code.

@@ -22,7 +22,7 @@ from nats.aio.client import Client
 from nats.js.kv import KeyValue
 
 from kvcore.limits import Nanos
-from kvcore.sim.operations import BucketEntry, History, OperationKind, Watch
+from kvcore.sim.faults.operations import BucketEntry, History, OperationKind, Watch
 from kvcore.structs import FrozenStruct
 
 _WEIGHTS: dict[OperationKind, int] = {

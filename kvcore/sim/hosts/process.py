@@ -33,12 +33,12 @@ from kvcore.node.io import (
     Synced,
     TimerFired,
 )
-from kvcore.sim.clock import SimulatedClock
-from kvcore.sim.disk import SimulatedDisk
-from kvcore.sim.journal import ClientEvent
-from kvcore.sim.loop import VirtualLoop
-from kvcore.sim.peer_links import PeerLinks
-from kvcore.sim.transport import Transport
+from kvcore.sim.hosts.disk import SimulatedDisk
+from kvcore.sim.network.peer_links import PeerLinks
+from kvcore.sim.network.transport import Transport
+from kvcore.sim.runtime.clock import SimulatedClock
+from kvcore.sim.runtime.journal import ClientEvent
+from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.storage.base import Batch, DiskFullError, Storage, StorageError
 from kvcore.storage.custom import CustomLogStorage
 from kvcore.structs import FrozenStruct

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from kvcore.frames import build_frame, decode_text
 from kvcore.limits import Nanos
-from kvcore.sim.clock import to_seconds
+from kvcore.sim.runtime.clock import to_seconds
 from kvcore.structs import FrozenStruct
 
 if TYPE_CHECKING:

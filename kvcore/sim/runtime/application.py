@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Literal
 
 from kvcore.limits import SECOND_NS
-from kvcore.sim.application_loop import ApplicationLoop, Incarnation
+from kvcore.sim.runtime.application_loop import ApplicationLoop, Incarnation
 
 _RESTART_NS = SECOND_NS
 _CLEANUP_SECONDS = 10.0  # a task may ignore cancellation

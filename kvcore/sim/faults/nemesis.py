@@ -66,12 +66,12 @@ from msgspec.structs import replace
 
 from kvcore.limits import MIB, SECOND_NS
 from kvcore.node.node import Node
-from kvcore.sim.application import ApplicationProcess
-from kvcore.sim.disk import SimulatedDisk
-from kvcore.sim.host import HostState
+from kvcore.sim.faults.triggers import REQUEST_TRIGGERS, Trigger, wait_for_trigger
+from kvcore.sim.hosts.disk import SimulatedDisk
+from kvcore.sim.hosts.host import HostState
+from kvcore.sim.hosts.views import META, collect_group_names
+from kvcore.sim.runtime.application import ApplicationProcess
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.triggers import REQUEST_TRIGGERS, Trigger, wait_for_trigger
-from kvcore.sim.views import META, collect_group_names
 from kvcore.storage.base import DamagedStoreError, StorageError
 from kvcore.structs import FrozenStruct
 

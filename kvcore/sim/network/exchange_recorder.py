@@ -20,7 +20,7 @@ from msgspec import Struct
 from nats.aio.client import Client
 
 from kvcore.limits import Nanos
-from kvcore.sim.request_gate import get_transport
+from kvcore.sim.network.request_gate import get_transport
 
 _RawFrame = tuple[list[bytes], bytes, bytes]  # control line, headers, payload
 

@@ -1,7 +1,7 @@
 """A simulated host's clock, which can be stepped and can drift."""
 
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS, Nanos
-from kvcore.sim.loop import VirtualLoop
+from kvcore.sim.runtime.loop import VirtualLoop
 
 _MILLION = 1_000_000
 

@@ -23,7 +23,7 @@ from kvcore.node.node import Node
 from kvcore.raft.core import Raft
 from kvcore.raft.rules import PAPER, Rules
 from kvcore.raft.state import Role
-from kvcore.sim.host import HostState, SimulatedHost
+from kvcore.sim.hosts.host import HostState, SimulatedHost
 from kvcore.structs import FrozenStruct
 
 META = "_meta_"

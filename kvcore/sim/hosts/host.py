@@ -21,19 +21,19 @@ from kvcore.node.config import NodeConfig
 from kvcore.node.effect_runner import SyncPolicy
 from kvcore.node.io import ClockSet
 from kvcore.node.membership.recovery import StoredCluster
-from kvcore.sim.clock import SimulatedClock
-from kvcore.sim.journal import ClientEvent
-from kvcore.sim.loop import VirtualLoop
-from kvcore.sim.network import SimulatedListener
-from kvcore.sim.peer_links import PeerLinks
-from kvcore.sim.process import (
+from kvcore.sim.hosts.process import (
     Factories,
     HostedNode,
     SimulatedConnection,
     SimulatedProcess,
     report_failure,
 )
-from kvcore.sim.transport import Transport
+from kvcore.sim.network.client_network import SimulatedListener
+from kvcore.sim.network.peer_links import PeerLinks
+from kvcore.sim.network.transport import Transport
+from kvcore.sim.runtime.clock import SimulatedClock
+from kvcore.sim.runtime.journal import ClientEvent
+from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.storage.base import StorageError
 from kvcore.trace import Sink, Trace
 

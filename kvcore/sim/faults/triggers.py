@@ -15,8 +15,8 @@ import itertools
 from contextlib import suppress
 from typing import Literal, TypeAlias
 
+from kvcore.sim.network.transport import Transport
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.transport import Transport
 from kvcore.trace import Trace
 
 Trigger: TypeAlias = Literal[

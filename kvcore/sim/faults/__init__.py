@@ -1,0 +1,1 @@
+"""Fault schedules, and the workloads that run during them."""

@@ -1,0 +1,1 @@
+"""A simulated machine: its disk, its server process and the replicas on it."""

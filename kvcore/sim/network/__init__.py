@@ -1,0 +1,1 @@
+"""Simulated connections of clients and servers, and recorders of their traffic."""

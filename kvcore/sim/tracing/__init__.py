@@ -1,0 +1,1 @@
+"""Read messages, Raft states and key-value operations from a simulation's trace."""
