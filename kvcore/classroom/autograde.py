@@ -27,8 +27,8 @@ from nbgrader.utils import determine_grade, is_grade
 
 from kvcore.classroom import scoring
 from kvcore.classroom.submissions import SubmittedLesson, parse_code_cells
-from kvcore.lab.exercise import get
-from kvcore.lab.exercise_modules import list_exercise_ids
+from kvcore.lab.checks.exercise import get
+from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.lessons import COURSE, number
 
 _CELL_TIME_SHARE = 0.2  # of the notebook's time limit, so that one endless cell costs no credit

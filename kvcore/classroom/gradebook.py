@@ -10,7 +10,7 @@ import nbformat
 
 from kvcore.classroom.autograde import NotebookGrading, list_lesson_exercises
 from kvcore.classroom.submissions import SubmissionError, read_lesson
-from kvcore.lab.feedback import clip
+from kvcore.lab.checks.feedback import clip
 from kvcore.lessons import number
 from kvcore.structs import FrozenStruct
 

@@ -12,10 +12,10 @@ import sys
 from collections.abc import Mapping
 
 import kvcore.lab
-from kvcore.lab.answers import right_answers
-from kvcore.lab.exercise import Exercise, get, grade
-from kvcore.lab.exercise_modules import import_exercise
-from kvcore.lab.feedback import VerdictStatus
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import Exercise, get, grade
+from kvcore.lab.checks.exercise_modules import import_exercise
+from kvcore.lab.checks.feedback import VerdictStatus
 
 
 class InconclusiveCheckError(Exception):

@@ -9,25 +9,25 @@ import sys
 from kvcore.cluster import Cluster, NotSupportedError, run
 from kvcore.cluster.cell_progress import CELL_PROGRESS
 from kvcore.cluster.notebook import SHELL, running_ipython
-from kvcore.lab.client_calls import record, wire_diagram
-from kvcore.lab.cluster_diagrams import bucket_log, group_servers, server_cards
+from kvcore.lab.checks.exercise import check, hint, reveal, show_trace, use
 from kvcore.lab.cluster_player.player import player
-from kvcore.lab.exercise import check, hint, reveal, show_trace, use
-from kvcore.lab.group_diagrams import (
+from kvcore.lab.diagrams.client_calls import record, wire_diagram
+from kvcore.lab.diagrams.cluster_diagrams import bucket_log, group_servers, server_cards
+from kvcore.lab.diagrams.group_diagrams import (
     group_logs,
     group_pointers,
     group_steps,
     group_timeline,
     overview,
 )
-from kvcore.lab.jupyterlite import patch_kernel
-from kvcore.lab.long_cells import LongCells
+from kvcore.lab.jupyterlite.kernel import patch_kernel
+from kvcore.lab.jupyterlite.long_cells import LongCells
+from kvcore.lab.jupyterlite.stored_outputs import use_stored_outputs
 from kvcore.lab.nats_comparison import expectations, expected
 from kvcore.lab.predictions import outcome, predict
 from kvcore.lab.preflight_check import preflight
 from kvcore.lab.progress_report import progress, progress_frame
 from kvcore.lab.source import show_source
-from kvcore.lab.stored_outputs import use_stored_outputs
 from kvcore.lab.sweeps import sweep
 from kvcore.lab.work_archive import pack_work, unpack_work
 from kvcore.playback.call_text import describe

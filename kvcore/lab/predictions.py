@@ -14,8 +14,8 @@ from typing import Any
 
 from kvcore.cluster import Cluster
 from kvcore.lab import progress_file
-from kvcore.lab.exercise_modules import import_experiments
-from kvcore.lab.feedback import print_message
+from kvcore.lab.checks.exercise_modules import import_experiments
+from kvcore.lab.checks.feedback import print_message
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import has_widgets
 

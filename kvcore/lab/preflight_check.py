@@ -6,7 +6,7 @@ Only the learner can see whether widgets render, so the report ends with a test 
 import sys
 
 from kvcore.doctor import report
-from kvcore.lab.feedback import print_message
+from kvcore.lab.checks.feedback import print_message
 from kvcore.viz.figure import has_widgets, show_widget
 
 

@@ -6,7 +6,7 @@ from kvcore import lessons
 from kvcore.cluster.notebook import running_ipython
 from kvcore.frames import build_frame
 from kvcore.lab import progress_file
-from kvcore.lab.exercise_modules import list_exercise_ids
+from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Table
 

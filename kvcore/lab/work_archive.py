@@ -5,7 +5,7 @@ import zipfile
 from pathlib import Path
 
 from kvcore.lab import progress_file
-from kvcore.lab.feedback import print_message
+from kvcore.lab.checks.feedback import print_message
 from kvcore.lessons import move_to_backup
 
 ARCHIVE = "work.zip"

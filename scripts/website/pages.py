@@ -16,7 +16,7 @@ from nbconvert.filters import markdown2html
 from kvcore import lessons as course
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.cluster_player.player import player
-from kvcore.lab.stored_outputs import TAG
+from kvcore.lab.jupyterlite.stored_outputs import TAG
 from kvcore.sim.simulation import Simulation
 from kvcore.viz.palette import stylesheet
 from scripts.outputs import execute

@@ -11,7 +11,7 @@ import pytest
 
 from kvcore.classroom.submissions import parse_code_cells
 from kvcore.cli.app import app
-from kvcore.lab.answers import right_answers
+from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
 from tests.support.grading import solve
 from tests.support.wait import eventually

@@ -5,10 +5,10 @@ import os
 import pytest
 
 from kvcore.classroom import scoring
-from kvcore.lab.answers import right_answers
-from kvcore.lab.exercise import get
-from kvcore.lab.exercise_modules import list_exercise_ids
-from kvcore.lab.feedback import CheckResult, unknown
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import get
+from kvcore.lab.checks.exercise_modules import list_exercise_ids
+from kvcore.lab.checks.feedback import CheckResult, unknown
 
 
 @pytest.fixture

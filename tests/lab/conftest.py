@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 import course
-from kvcore.lab import exercise, progress_file
+from kvcore.lab import progress_file
+from kvcore.lab.checks import exercise
 
 SAMPLE = Path(__file__).parents[1] / "support" / "sample"
 

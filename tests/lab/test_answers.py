@@ -5,14 +5,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvcore.lab import answers
+from kvcore.lab.checks import answers
 
 
 @pytest.fixture
 def write_exercise(tmp_path, monkeypatch):
     def write(source, *names):
         path = tmp_path / "a_example.py"
-        path.write_text(f"from kvcore.lab.answers import solution, wrong_answer\n{source}", "utf-8")
+        path.write_text(
+            f"from kvcore.lab.checks.answers import solution, wrong_answer\n{source}", "utf-8"
+        )
         module = SimpleNamespace(**runpy.run_path(str(path)), check=SimpleNamespace(names=names))
         monkeypatch.setattr(answers, "import_exercise", lambda _: module)
 

@@ -1,7 +1,7 @@
 """Reading a bucket's log, including removed entries, through the client API."""
 
 from kvcore.lab import bucket_log
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks.simulated_check import in_simulation
 
 
 async def trimmed(cluster, _seed):

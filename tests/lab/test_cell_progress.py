@@ -6,8 +6,8 @@ import nbformat
 import pytest
 
 from kvcore.cluster import cell_progress
-from kvcore.lab import sandbox
-from kvcore.lab.long_cells import _CellTimer
+from kvcore.lab.checks import sandbox
+from kvcore.lab.jupyterlite.long_cells import _CellTimer
 from tests.support.notebook import run, text
 
 
@@ -16,7 +16,7 @@ def test_only_slow_cells_show_a_bar_without_threads(monkeypatch, seconds):
     shell, clock, progress = Mock(), Mock(return_value=0), cell_progress.CellProgress()
     monkeypatch.setattr(cell_progress, "_IS_BROWSER", True)
     monkeypatch.setattr(cell_progress, "monotonic", clock)
-    monkeypatch.setattr("kvcore.lab.long_cells.CELL_PROGRESS", progress)
+    monkeypatch.setattr("kvcore.lab.jupyterlite.long_cells.CELL_PROGRESS", progress)
     progress.install(shell)
     hooks = dict(call.args for call in shell.events.register.call_args_list)
 

@@ -4,7 +4,7 @@ import pytest
 
 from kvcore.cluster import Cluster, NotSupportedError
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.cluster_diagrams import group_servers, server_cards
+from kvcore.lab.diagrams.cluster_diagrams import group_servers, server_cards
 from kvcore.sim.simulation import Simulation
 
 

@@ -4,8 +4,9 @@ from functools import partial
 
 import pytest
 
-from kvcore.lab import check, exercise, hint, progress_file, reveal, sandbox, show_trace, use
-from kvcore.lab.feedback import NotPassed, clip, short_repr
+from kvcore.lab import check, hint, progress_file, reveal, show_trace, use
+from kvcore.lab.checks import exercise, sandbox
+from kvcore.lab.checks.feedback import NotPassed, clip, short_repr
 
 
 @pytest.fixture(autouse=True)

@@ -5,8 +5,8 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from kvcore.lab.exercise_modules import import_exercise
-from kvcore.lab.feedback import not_yet, passed
+from kvcore.lab.checks.exercise_modules import import_exercise
+from kvcore.lab.checks.feedback import not_yet, passed
 from tests.support import grading
 
 pytestmark = pytest.mark.usefixtures("sample_course")

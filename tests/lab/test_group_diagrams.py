@@ -9,9 +9,9 @@ from nats.errors import TimeoutError as NatsTimeoutError
 
 from kvcore.cluster import run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.client_calls import record
-from kvcore.lab.cluster_diagrams import group_servers, server_cards
-from kvcore.lab.group_diagrams import (
+from kvcore.lab.diagrams.client_calls import record
+from kvcore.lab.diagrams.cluster_diagrams import group_servers, server_cards
+from kvcore.lab.diagrams.group_diagrams import (
     group_logs,
     group_pointers,
     group_steps,

@@ -4,7 +4,7 @@ import asyncio
 
 from IPython.core.interactiveshell import InteractiveShell
 
-from kvcore.lab.jupyterlite import _CellEvents
+from kvcore.lab.jupyterlite.kernel import _CellEvents
 
 
 def test_post_run_cell_fires_once_per_cell():

@@ -8,8 +8,8 @@ import pytest
 from IPython.core.interactiveshell import InteractiveShell
 
 from kvcore.cluster.notebook import SHELL
-from kvcore.lab import long_cells
-from kvcore.lab.long_cells import LongCells
+from kvcore.lab.jupyterlite import long_cells
+from kvcore.lab.jupyterlite.long_cells import LongCells
 
 pytestmark = pytest.mark.skipif(
     sys.version_info < (3, 12), reason="as in a browser, it needs Python 3.12's sys.monitoring"
@@ -42,7 +42,7 @@ while True:
 """
 OPENED = "from kvcore.lab import Cluster\ncluster = Cluster.sim()"
 CHECKED = """
-from kvcore.lab import sandbox
+from kvcore.lab.checks import sandbox
 def endless():
     while True:
         pass

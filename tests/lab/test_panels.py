@@ -4,8 +4,9 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from kvcore.lab import check, exercise, panels
-from kvcore.lab.feedback import CheckResult, not_yet, passed, show_verdict
+from kvcore.lab import check, panels
+from kvcore.lab.checks import exercise
+from kvcore.lab.checks.feedback import CheckResult, not_yet, passed, show_verdict
 from kvcore.viz.logstrip import StripEntry, log_strip
 
 MARKUP = "<script>a & b</script> `<img src=x>` f('<i>')"

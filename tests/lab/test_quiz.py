@@ -1,8 +1,8 @@
 import pytest
 
-from kvcore.lab import exercise
-from kvcore.lab.exercise import grade
-from kvcore.lab.quiz import Question, answers_match, questionnaire
+from kvcore.lab.checks import exercise
+from kvcore.lab.checks.exercise import grade
+from kvcore.lab.checks.quiz import Question, answers_match, questionnaire
 
 pytestmark = pytest.mark.usefixtures("sample_course")
 RIGHT = {"S3": "true-if", "S4": "false", "history": 1}

@@ -12,8 +12,8 @@ import pytest
 
 from course.exercises.lesson10_storage.b_fsync_order import PendingWork
 from kvcore import limits
-from kvcore.lab import sandbox, simulated_check
-from kvcore.lab.sandbox import Failure, ReturnedValue
+from kvcore.lab.checks import sandbox, simulated_check
+from kvcore.lab.checks.sandbox import Failure, ReturnedValue
 from kvcore.sim.runtime import runner
 from kvcore.sim.runtime.cpu_time import Moment
 from kvcore.sim.runtime.loop import VirtualLoop

@@ -2,14 +2,14 @@ import pytest
 
 import kvcore.lab
 from kvcore.lab import show_source
-from kvcore.lab.feedback import VerdictStatus, clip
+from kvcore.lab.checks.feedback import VerdictStatus, clip
 from kvcore.lab.source import format_source
 
 
 def test_shows_function_source_and_path(capsys):
     show_source(clip)
     out = capsys.readouterr().out
-    assert out.startswith("# kvcore/lab/feedback.py\n")
+    assert out.startswith("# kvcore/lab/checks/feedback.py\n")
     assert "def clip(text: str" in out
 
 

@@ -2,7 +2,7 @@ import functools
 
 import pytest
 
-from kvcore.lab.stubs import find_placeholders, is_stub
+from kvcore.lab.checks.stubs import find_placeholders, is_stub
 
 
 def with_docstring(x: int) -> tuple[int, ...]:

@@ -10,8 +10,8 @@ from course.exercises.build5_raft.experiments import NaiveRaft, save_class
 from course.exercises.build5_raft.fault_runs import hash_class, run_next_seeds
 from kvcore.jetstream.stream.kvcore_store import KvcoreStore
 from kvcore.lab import player, progress, progress_file
-from kvcore.lab.answers import right_answers
-from kvcore.lab.exercise import grade
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import grade
 from kvcore.limits import MILLISECOND_NS
 from kvcore.raft.custom import AppendEntries, NotLeader, Output, RequestVote
 from kvcore.raft.kvcore_raft import KvcoreRaft

@@ -7,8 +7,8 @@ import nats.errors
 import pytest
 
 from course.exercises.lesson13_leases import b_elector, election_tests
-from kvcore.lab import sandbox
-from kvcore.lab.exercise import grade
+from kvcore.lab.checks import sandbox
+from kvcore.lab.checks.exercise import grade
 from tests.support.grading import TIMEOUT_FACTOR
 from tests.support.wait import HANG_S
 

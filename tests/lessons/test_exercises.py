@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from kvcore.lab import sandbox
-from kvcore.lab.answers import right_answers
+from kvcore.lab.checks import sandbox
+from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import lessons, number
 from tests.support import grading
 from tests.support.wait import HANG_S

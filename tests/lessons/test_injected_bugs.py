@@ -9,8 +9,8 @@ from course.exercises.lesson12_testing.experiments import show_changes, split_by
 from course.exercises.lesson12_testing.fault_runs import run_with_faults
 from course.exercises.lesson12_testing.registers import is_linearizable
 from kvcore.lab import progress_file
-from kvcore.lab.answers import right_answers
-from kvcore.lab.exercise import grade
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import grade
 from tests.support.seeds import seeds
 
 FAULTS = (None, "outage")  # what the lesson tells learners to try

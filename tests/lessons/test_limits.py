@@ -17,7 +17,7 @@ from course.exercises.lesson11_limits.limit_model import (
     size_of,
 )
 from kvcore.cluster import run_isolated
-from kvcore.lab.answers import right_answers
+from kvcore.lab.checks.answers import right_answers
 from tests.support.require import require
 from tests.support.servers import running
 from tests.support.wait import HANG_S

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.lab import sandbox
-from kvcore.lab.exercise import grade
+from kvcore.lab.checks import sandbox
+from kvcore.lab.checks.exercise import grade
 from kvcore.lessons import lessons, number
 from tests.support import grading
 from tests.support.wait import HANG_S

@@ -8,8 +8,8 @@ import pytest
 
 from kvcore.cluster import run_isolated
 from kvcore.custom_code import from_numpy
-from kvcore.lab.answers import right_answers
-from kvcore.lab.exercise import get, grade
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import get, grade
 from kvcore.lessons import lessons, number
 from kvcore.raft.rules import PAPER
 from tests.support import grading

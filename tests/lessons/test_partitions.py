@@ -8,7 +8,7 @@ from course.exercises.lesson06_partitions import scenarios
 from course.exercises.lesson06_partitions.a_write_outcomes import run_six_writes
 from course.exercises.lesson06_partitions.scenarios import BUCKET, PartitionScenario
 from kvcore.lab import group_logs
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.raft.rules import PAPER
 
 pytestmark = pytest.mark.slow

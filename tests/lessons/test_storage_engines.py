@@ -15,7 +15,7 @@ from course.exercises.lesson10_storage import (
     d_storage_settings,
     fault_cases,
 )
-from kvcore.lab.answers import right_answers
+from kvcore.lab.checks.answers import right_answers
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.verify.model_checker import Bounds
 from tests.support.require import require

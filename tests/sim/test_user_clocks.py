@@ -9,7 +9,7 @@ from time import monotonic
 
 import pytest
 
-from kvcore.lab import sandbox
+from kvcore.lab.checks import sandbox
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runtime import runner
 from kvcore.sim.runtime.cpu_time import Moment

@@ -19,9 +19,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from kvcore.lab.answers import right_answers, wrong_answers
-from kvcore.lab.exercise import Exercise, get, grade
-from kvcore.lab.feedback import CheckResult, VerdictStatus
+from kvcore.lab.checks.answers import right_answers, wrong_answers
+from kvcore.lab.checks.exercise import Exercise, get, grade
+from kvcore.lab.checks.feedback import CheckResult, VerdictStatus
 
 RIGHT_COUNT = 2
 WRONG_COUNT = 3

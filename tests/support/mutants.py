@@ -15,7 +15,7 @@ import libcst as cst
 from libcst import matchers
 from mutmut.mutation.mutators import mutation_operators
 
-from kvcore.lab.answers import Answer, right_answers
+from kvcore.lab.checks.answers import Answer, right_answers
 
 MUTANT_COUNT = 20
 # mutmut's other operators mostly cause a TypeError on the first call, which any check detects.

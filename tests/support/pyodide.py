@@ -62,7 +62,7 @@ from IPython.core.interactiveshell import InteractiveShell
 
 os.environ |= {{"KVCOURSE_PROGRESS": "off", "KVCOURSE_WIDGETS": "0"}}
 shell = InteractiveShell.instance()
-from kvcore.lab import long_cells, stored_outputs
+from kvcore.lab.jupyterlite import long_cells, stored_outputs
 from scripts.website.packages import stored_outputs_of_lessons
 
 stored_outputs.STORED = Path("/tmp/stored_outputs.json")

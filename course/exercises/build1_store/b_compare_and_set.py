@@ -9,9 +9,9 @@ from nats.js.errors import APIError
 from course.exercises.build1_store.a_put_and_get import defer_contents
 from kvcore.custom_code import from_numpy
 from kvcore.jetstream.stream.custom import WrongRevision
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 
 STEPS = 40
 LARGE_REVISION = 300

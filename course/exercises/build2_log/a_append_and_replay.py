@@ -6,9 +6,9 @@ from typing import Any
 
 from course.exercises.build2_log.machine import Machine, describe_difference
 from course.exercises.build3_replication.run_schedule import ScheduleFailedError
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed
 
 LONG_BYTES = 70_000
 EDGE_RECORDS = (b"a", b"a\0", b"\0", bytes(16), b" a\n", b"\xff" * LONG_BYTES)

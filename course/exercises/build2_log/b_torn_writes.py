@@ -14,9 +14,9 @@ from course.exercises.build2_log.a_append_and_replay import (
 from course.exercises.build2_log.machine import Machine, PowerCutInterrupt, describe_difference
 from course.exercises.build3_replication.run_schedule import ScheduleFailedError
 from kvcore.custom_code import CustomCodeError
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.storage.custom import LogFile
 
 CUTS = 20

@@ -7,7 +7,7 @@ from nats.errors import NoServersError
 from nats.js.errors import KeyNotFoundError, NotFoundError
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.feedback import print_message
+from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.storage.base import StorageError
 from kvcore.storage.custom import LogFile

@@ -11,7 +11,7 @@ from typing import Any
 from course.exercises.build3_replication.run_schedule import ScheduleFailedError
 from course.exercises.lesson01_put_get.bytes_view import MAX_BYTES, bytes_view
 from kvcore.custom_code import custom_code
-from kvcore.lab.feedback import short_repr
+from kvcore.lab.checks.feedback import short_repr
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.custom import LogFile
 from kvcore.viz.figure import Picture

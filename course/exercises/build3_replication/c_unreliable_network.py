@@ -13,9 +13,9 @@ from course.exercises.build3_replication.run_schedule import (
     expect,
     run_schedules,
 )
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, passed
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, passed
 from kvcore.raft.custom import AppendEntries, AppendReply
 from kvcore.verify.raft_harness import RaftHarness
 

@@ -6,7 +6,7 @@ from nats.js.kv import KeyValue
 
 from course.exercises.build3_replication.reference import Reference
 from course.exercises.build3_replication.run_schedule import format_logs
-from kvcore.lab.feedback import print_message
+from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.verify.raft_harness import RaftHarness
 

@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 from msgspec.structs import replace
 
 from kvcore.custom_code import CustomCodeError
-from kvcore.lab.feedback import Verdict, not_yet
+from kvcore.lab.checks.feedback import Verdict, not_yet
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.state import Role
 from kvcore.verify.invariants import InvariantViolated

@@ -15,9 +15,9 @@ from course.exercises.build4_elections.vote_mixins import (
     VoteRules,
     VotesInOldTerm,
 )
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, passed
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, passed
 from kvcore.raft.custom import RequestVote, VoteReply
 from kvcore.verify.model_checker import describe_message
 from kvcore.verify.raft_harness import RaftHarness

@@ -14,9 +14,9 @@ from course.exercises.build4_elections.a_vote import ElectionsInOneExpression
 from course.exercises.build4_elections.reference import Reference
 from course.exercises.build4_elections.replica import Replica
 from course.exercises.build4_elections.vote_mixins import CandidateKeepsLeader, VoteRules
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, passed
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, passed
 from kvcore.raft.custom import AppendReply, RequestVote, VoteReply
 from kvcore.verify.raft_harness import RaftHarness
 

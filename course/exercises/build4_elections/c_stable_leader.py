@@ -16,9 +16,9 @@ from course.exercises.build4_elections.b_campaign import (
     ElectionsSetOfVoters,
     ElectionsVoteTerms,
 )
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, passed
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, passed
 from kvcore.limits import MILLISECOND_NS, SECOND_NS
 from kvcore.raft.custom import RequestVote
 from kvcore.verify.raft_harness import RaftHarness

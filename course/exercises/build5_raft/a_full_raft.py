@@ -13,9 +13,9 @@ from course.exercises.build4_elections.vote_mixins import (
     VotesInOldTerm,
 )
 from course.exercises.build5_raft.mistakes import ERROR_HINTS, HINTS, SCHEDULES
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, passed
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, passed
 from kvcore.raft.custom import (
     AppendEntries,
     AppendReply,

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from course.exercises.lesson12_testing.fault_runs import SHORT_RUN
 from kvcore.lab import progress_file
-from kvcore.lab.feedback import clip, print_message
-from kvcore.lab.stubs import is_stub
+from kvcore.lab.checks.feedback import clip, print_message
+from kvcore.lab.checks.stubs import is_stub
 from kvcore.raft.custom import MakeConsensus
 from kvcore.verify.fault_run import FaultRunResult, fault_run, shrink
 

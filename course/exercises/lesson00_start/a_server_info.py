@@ -19,10 +19,10 @@ from course.exercises.lesson00_start.experiments import (
 )
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.jetstream.go_format import rfc3339
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.limits import Nanos
 from kvcore.node.config import NodeConfig
 from kvcore.node.monitor.system import SERVER_PING

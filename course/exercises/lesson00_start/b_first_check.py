@@ -21,11 +21,11 @@ from course.exercises.lesson00_start.experiments import (
 from kvcore import limits
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.custom_code import from_numpy
-from kvcore.lab import sandbox, stubs
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_attempted, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks import sandbox, stubs
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_attempted, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.node.monitor.system import SERVER_PING
 from kvcore.structs import FrozenStruct
 

@@ -1,7 +1,7 @@
 """Exercise 00c: classify state as kept, lost or unknown after a server crash."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 _OUTCOMES = ("kept", "lost", "unknown")
 

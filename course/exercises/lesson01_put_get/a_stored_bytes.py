@@ -1,7 +1,7 @@
 """Exercise 01a: predict how many bytes each put stores."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 check = questionnaire(
     "01a",

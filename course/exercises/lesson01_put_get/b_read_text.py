@@ -15,11 +15,11 @@ from nats.js.errors import KeyNotFoundError, NoKeysError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import call_answer, in_simulation
-from kvcore.lab.traceback_text import find_source_files, format_error_line
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
 from kvcore.sim.errors import SimulationStalled
 
 GetText: TypeAlias = Callable[..., object]

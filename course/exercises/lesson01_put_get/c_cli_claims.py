@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Mapping
 
-from kvcore.lab.answers import solution
-from kvcore.lab.quiz import Question, answers_match, questionnaire
+from kvcore.lab.checks.answers import solution
+from kvcore.lab.checks.quiz import Question, answers_match, questionnaire
 
 _VERDICTS = ("true", "true-if", "false")
 _COMMANDS = tuple("ABCDEF")

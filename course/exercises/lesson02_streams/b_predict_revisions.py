@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Mapping
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab import quiz
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks import quiz
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict
+from kvcore.lab.checks.simulated_check import in_simulation
 
 _LINES = (
     "2 put size=10",

@@ -22,10 +22,10 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import in_simulation
 
 _FIELDS: Mapping[str, type] = {
     "name": str,

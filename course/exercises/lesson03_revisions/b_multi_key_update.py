@@ -23,11 +23,11 @@ from nats.js.kv import KeyValue
 
 from course.exercises.lesson03_revisions.interleavings import Pick
 from kvcore.cluster import BaseCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import defer_interleaving
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import defer_interleaving
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.playback.call_text import describe
 from kvcore.sim.interleavings import Interleavings
 from kvcore.sim.network.exchange_recorder import ExchangeRecorder

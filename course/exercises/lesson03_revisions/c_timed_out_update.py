@@ -18,11 +18,11 @@ from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.playback.call_text import describe
 from kvcore.sim.network.exchange_recorder import ExchangeRecorder
 from kvcore.sim.network.request_gate import RequestGate, get_transport

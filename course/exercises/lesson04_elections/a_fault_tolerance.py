@@ -8,12 +8,12 @@ from typing import Any
 
 from course.exercises.lesson04_elections.election_trials import start_group
 from kvcore.custom_code import from_numpy
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import defer_logs
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.quiz import Question
-from kvcore.lab.quiz import grade_quiz as judge_answers
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import defer_logs
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.quiz import Question
+from kvcore.lab.checks.quiz import grade_quiz as judge_answers
 from kvcore.verify.raft_harness import RaftHarness
 
 SIZES = range(1, 8)

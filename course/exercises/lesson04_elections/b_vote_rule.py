@@ -20,13 +20,13 @@ from nats.errors import Error as NatsError
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import defer_logs, defer_violation
-from kvcore.lab.cluster_diagrams import group_servers
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed
-from kvcore.lab.searches import Searches, search
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import defer_logs, defer_violation
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.searches import Searches, search
+from kvcore.lab.checks.simulated_check import in_simulation
+from kvcore.lab.diagrams.cluster_diagrams import group_servers
 from kvcore.raft.messages import RequestVote
 from kvcore.raft.rules import PAPER, Rules, Voter
 from kvcore.verify.invariants import ELECTION_SAFETY

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from course.exercises.lesson04_elections.election_trials import elections, start_group
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.verify.raft_harness import RaftHarness
 
 ELECTIONS_COUNT = 100

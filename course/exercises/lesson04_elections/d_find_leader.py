@@ -18,11 +18,11 @@ from nats.errors import Error as NatsError
 
 from kvcore.cluster import BaseCluster, Cluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.cluster_diagrams import group_servers
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.lab.diagrams.cluster_diagrams import group_servers
 from kvcore.viz.servercard import state_cards
 
 NAMES = ("ash", "birch", "cedar", "elm", "fir", "hazel", "larch", "maple", "oak", "pine")

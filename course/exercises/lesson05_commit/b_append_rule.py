@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from course.exercises.lesson05_commit.a_commit_rule import find_lost_commit, skip_setup
 from kvcore.custom_code import from_numpy
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import defer_logs, defer_violation
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.searches import Searches, search
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import defer_logs, defer_violation
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.searches import Searches, search
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log
 from kvcore.raft.messages import AppendEntries

@@ -16,11 +16,11 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab import quiz
-from kvcore.lab.answers import solution
-from kvcore.lab.exercise import Exercise
-from kvcore.lab.feedback import Verdict, VerdictStatus
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks import quiz
+from kvcore.lab.checks.answers import solution
+from kvcore.lab.checks.exercise import Exercise
+from kvcore.lab.checks.feedback import Verdict, VerdictStatus
+from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.sim.hosts.views import ReplicaView
 from kvcore.sim.network.request_gate import RequestGate
 from kvcore.structs import FrozenStruct

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from kvcore.lab.check_diagrams import read_server_log
+from kvcore.lab.checks.check_diagrams import read_server_log
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.serverlogs import Pointers, ServerLog

@@ -15,10 +15,10 @@ from course.exercises.lesson06_partitions.scenarios import (
     PartitionScenario,
 )
 from kvcore.cluster import BaseCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.feedback import Verdict
-from kvcore.lab.quiz import Question, grade_quiz, questionnaire
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.feedback import Verdict
+from kvcore.lab.checks.quiz import Question, grade_quiz, questionnaire
+from kvcore.lab.checks.simulated_check import in_simulation
 
 ANSWERS = (ACKED, ERROR, UNKNOWN)
 SIMULATION_SEED = 4

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from course.exercises.lesson06_partitions.scenarios import Rule, try_rule
 from kvcore.custom_code import from_numpy
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import DeferredDiagram
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, VerdictStatus, not_yet, passed, short_repr
-from kvcore.lab.quiz import Question, grade_quiz
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import DeferredDiagram
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, VerdictStatus, not_yet, passed, short_repr
+from kvcore.lab.checks.quiz import Question, grade_quiz
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log
 

@@ -1,7 +1,7 @@
 """06d: mark five statements about partitions as true or false."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 check = questionnaire(
     "06d",

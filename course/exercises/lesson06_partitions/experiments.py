@@ -5,10 +5,10 @@ from typing import cast
 from nats.js.api import PubAck
 
 from course.exercises.lesson06_partitions.scenarios import Rule, try_rule
-from kvcore.lab.answers import right_answers
-from kvcore.lab.feedback import print_message
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.feedback import print_message
+from kvcore.lab.checks.stubs import is_stub
 from kvcore.lab.predictions import ExpectedOutcome
-from kvcore.lab.stubs import is_stub
 
 
 def _classify_acks(green: str, blue: str) -> str:

@@ -13,7 +13,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.group_diagrams import group_logs
+from kvcore.lab.diagrams.group_diagrams import group_logs
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS, Nanos
 from kvcore.sim.faults.operations import BucketEntry, History
 from kvcore.structs import FrozenStruct

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from course.exercises.lesson07_reads.deposed_leader import NO_ANSWER, ReadRule, try_rule
 from kvcore.custom_code import from_numpy
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import defer_logs
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import defer_logs
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.raft.rules import PAPER
 from kvcore.verify.raft_harness import RaftHarness
 

@@ -10,8 +10,8 @@ from course.exercises.lesson07_reads.histories import (
     PriceCall,
     classify_history,
 )
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 HISTORIES = {
     "A": (PriceCall("ann", "put", 12, 1, 4), PriceCall("bo", "get", 10, 2, 6)),

@@ -1,7 +1,7 @@
 """07c: choose the cheapest sufficient read mode for four use cases."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 ANY = "any replica"
 MIN_REVISION = "any replica, minimum revision"

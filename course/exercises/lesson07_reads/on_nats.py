@@ -14,7 +14,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster, Cluster
 from kvcore.cluster.nats_processes import NoNatsServer
-from kvcore.lab.feedback import print_message
+from kvcore.lab.checks.feedback import print_message
 
 MAX_PUTS = 3_000
 _KEY = "tea"

@@ -15,12 +15,12 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.custom_code import from_numpy
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import DeferredDiagram, defer_strip
-from kvcore.lab.cluster_diagrams import bucket_log
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import DeferredDiagram, defer_strip
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import in_simulation
+from kvcore.lab.diagrams.cluster_diagrams import bucket_log
 from kvcore.viz.logstrip import StripEntry
 
 MAX_HISTORY = 64

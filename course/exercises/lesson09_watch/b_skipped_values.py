@@ -10,10 +10,10 @@ from collections.abc import Iterable
 from random import Random
 from typing import Any
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import DeferredDiagram, defer_strip
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import DeferredDiagram, defer_strip
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.structs import FrozenStruct
 from kvcore.viz.logstrip import StripEntry
 

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from course.exercises.lesson10_storage.fault_cases import CASES, run_case
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.feedback import Verdict, VerdictStatus
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.feedback import Verdict, VerdictStatus
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 NONE, SOME = "none", "some"
 _ANSWERS = (NONE, SOME)

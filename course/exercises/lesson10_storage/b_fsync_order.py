@@ -11,11 +11,11 @@ A server finishes `persist` before it handles its next message.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, TypeAlias
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import defer_violation
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed
-from kvcore.lab.searches import Searches, search
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import defer_violation
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.searches import Searches, search
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry, EntryKind, HardState
 from kvcore.raft.messages import Message, VoteReply

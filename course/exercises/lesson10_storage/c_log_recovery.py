@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 from course.exercises.lesson01_put_get.bytes_view import bytes_view
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 
 HEADER_BYTES = 8
 

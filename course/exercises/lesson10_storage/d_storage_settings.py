@@ -1,7 +1,7 @@
 """10d: say which server accepts each storage command or setting."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 NATS, KVCORE, NEITHER = "nats-server", "kvcore only", "neither"
 _CHOICES = (NATS, KVCORE, NEITHER)

@@ -5,8 +5,8 @@
 
 import re
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 FULL, STALE = "rejected: bytes", "rejected: revision"
 

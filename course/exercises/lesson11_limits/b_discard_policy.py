@@ -25,10 +25,10 @@ from kvcore.jetstream.commands import Publish
 from kvcore.jetstream.stream.config import from_document
 from kvcore.jetstream.stream.config_rules import normalize_config
 from kvcore.jetstream.stream.stream import Stream
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.check_diagrams import defer_strip
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import defer_strip
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.storage.memory import MemoryStorage
 from kvcore.storage.overlay import Overlay
 from kvcore.structs import FrozenStruct

@@ -3,8 +3,8 @@
 `tests/lessons/test_limits.py` makes the same changes on kvcore and on nats-server.
 """
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 NOTHING, OLD, ALL, REJECTED = (
     "removes nothing",

@@ -16,9 +16,9 @@ from course.exercises.lesson12_testing.registers import (
     random_history,
 )
 from kvcore.custom_code import from_numpy
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.sim.faults.operations import Operation
 
 _RANDOM_COUNT = 25  # for each seed

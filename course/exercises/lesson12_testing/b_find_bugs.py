@@ -12,9 +12,9 @@ from course.exercises.lesson12_testing.fault_runs import (
     is_valid_fault_text,
     run_with_faults,
 )
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.sim.faults.nemesis import Fault
 
 CORRECT = "correct"

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from course.exercises.lesson12_testing.builds import assign_changes, find_build
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.feedback import Verdict
-from kvcore.lab.quiz import Question, grade_quiz, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.feedback import Verdict
+from kvcore.lab.checks.quiz import Question, grade_quiz, questionnaire
 
 CONDITION = "compare-and-set checks the revision"
 ONCE = "a retried put is stored once"

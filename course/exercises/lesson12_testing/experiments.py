@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from course.exercises.lesson12_testing.builds import CHANGES, assign_changes
 from course.exercises.lesson12_testing.fault_runs import BUCKET
 from kvcore.lab import progress_file
-from kvcore.lab.feedback import print_message
+from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.panels import render_prose, render_python, show_panel
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.limits import MILLISECOND_NS, Nanos

@@ -18,10 +18,10 @@ from course.exercises.lesson13_leases import election_tests as tests
 from course.exercises.lesson13_leases.election_diagnosis import diagnose
 from course.exercises.lesson13_leases.job import Tenure
 from course.exercises.lesson13_leases.leadership_diagram import draw_leadership
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.traceback_text import find_source_files, format_error_line
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
 from kvcore.testing import Scenario, ScenarioFailure, find_failure, simulate
 
 SHRINK_RUNS = 8

@@ -17,10 +17,10 @@ from course.exercises.lesson14_membership.experiments import BUCKET, create_orde
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.replicas import ReplicaStatus
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed
-from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.sim.hosts.views import META
 
 SLOW_COPY = "the copy stalls"

@@ -1,7 +1,7 @@
 """14b: classify five maintenance sequences. `tests/lessons/test_membership.py` runs each one."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 CHOICES = ("available", "waits", "needs recovery")
 

@@ -33,10 +33,10 @@ from course.exercises.lesson15_fleet.fleet import (
     services_in_stage,
 )
 from kvcore.cluster import BaseCluster
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.structs import FrozenStruct
 from kvcore.viz.fleetview import at_most
 

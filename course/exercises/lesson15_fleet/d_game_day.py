@@ -26,10 +26,10 @@ from course.exercises.lesson15_fleet.c_rollout import (
 )
 from course.exercises.lesson15_fleet.fleet import BUILT_IN
 from course.exercises.lesson15_fleet.game_day import DAYS, GameDayResult, run_game_day
-from kvcore.lab import sandbox
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise, grade
-from kvcore.lab.feedback import CheckResult, Verdict, VerdictStatus, not_yet, passed, unknown
+from kvcore.lab.checks import sandbox
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise, grade
+from kvcore.lab.checks.feedback import CheckResult, Verdict, VerdictStatus, not_yet, passed, unknown
 
 COMPONENT_EXERCISES = {"publish": "15a", "client": "15b", "rollout": "15c"}
 

@@ -1,7 +1,7 @@
 """Exercise 15e: choose and justify five settings of the configuration bucket."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 LEADER, ANY = "leader", "any replica"
 ALWAYS, PERIODIC = "always", "2 minutes"

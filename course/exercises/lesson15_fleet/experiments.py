@@ -5,7 +5,7 @@ from typing import TypeAlias
 
 from course.exercises.lesson15_fleet.fleet import SERVICES
 from course.exercises.lesson15_fleet.game_day import GameDayResult, run_game_day
-from kvcore.lab.answers import right_answers
+from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.predictions import ExpectedOutcome
 
 Health: TypeAlias = Mapping[str, tuple[int, str]]

@@ -34,7 +34,7 @@ from course.exercises.lesson15_fleet.fleet import (
     find_problems,
 )
 from kvcore.cluster import BaseCluster
-from kvcore.lab.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import at_most

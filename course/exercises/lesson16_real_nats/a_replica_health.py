@@ -12,9 +12,9 @@ from typing import Any
 from nats.js.api import StreamInfo
 
 from kvcore.custom_code import from_numpy
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 
 
 @exercise(

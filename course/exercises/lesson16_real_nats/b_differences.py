@@ -1,7 +1,7 @@
 """Exercise 16b: name the cause of each difference between kvcore and nats-server."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 TIMERS, SYNC, READ, RANDOMNESS, NONE = "timers", "sync", "read path", "randomness", "no difference"
 _CAUSES = (TIMERS, SYNC, READ, RANDOMNESS, NONE)

@@ -9,9 +9,9 @@ from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.cluster_diagrams import group_name, server_cards
 from kvcore.lab.cluster_player.replica_table import ReplicaTable
 from kvcore.lab.cluster_player.run_player import RunPlayer
+from kvcore.lab.diagrams.cluster_diagrams import group_name, server_cards
 from kvcore.limits import Nanos
 from kvcore.playback.events import EventReader
 from kvcore.playback.page import render_page

@@ -2,9 +2,9 @@
 
 from operator import mul
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import not_yet, passed, short_repr
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import not_yet, passed, short_repr
 
 
 @exercise(

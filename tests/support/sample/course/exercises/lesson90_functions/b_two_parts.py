@@ -1,8 +1,8 @@
 """90b: two functions, one answer. It has too few wrong answers."""
 
-from kvcore.lab.answers import solution, wrong_answer
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import not_yet, passed
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import not_yet, passed
 
 
 @exercise(

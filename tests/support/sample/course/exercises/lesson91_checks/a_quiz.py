@@ -1,6 +1,6 @@
 """91a: a form."""
 
-from kvcore.lab.quiz import Question, questionnaire
+from kvcore.lab.checks.quiz import Question, questionnaire
 
 CHOICES = ("true", "true-if", "false")
 

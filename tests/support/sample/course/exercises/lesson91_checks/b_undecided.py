@@ -1,7 +1,7 @@
 """91b: a check that can't decide."""
 
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import unknown
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import unknown
 
 
 @exercise("91b", names=("thing",), hints=("One.", "Two.", "Three."))

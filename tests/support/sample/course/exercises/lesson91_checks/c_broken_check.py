@@ -1,6 +1,6 @@
 """91c: a check with a fault of its own."""
 
-from kvcore.lab.exercise import exercise
+from kvcore.lab.checks.exercise import exercise
 
 
 @exercise("91c", names=("thing",), hints=("One.", "Two.", "Three."))

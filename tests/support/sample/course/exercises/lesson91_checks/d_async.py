@@ -1,8 +1,8 @@
 """91d: an async function that reads a bucket, in a cluster of the check's own."""
 
-from kvcore.lab import simulated_check
-from kvcore.lab.exercise import exercise
-from kvcore.lab.feedback import not_yet, passed, short_repr
+from kvcore.lab.checks import simulated_check
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import not_yet, passed, short_repr
 
 
 @exercise("91d", names=("get_text",), hints=("One.", "Two.", "Three."))

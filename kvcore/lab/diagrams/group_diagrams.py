@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.client_calls import place_call
-from kvcore.lab.cluster_diagrams import current_partition, group_name
+from kvcore.lab.diagrams.client_calls import place_call
+from kvcore.lab.diagrams.cluster_diagrams import current_partition, group_name
 from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcore.node.node import Node
 from kvcore.playback.call_text import describe

@@ -34,9 +34,9 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 from kvcore import limits
 from kvcore.cluster.cell_progress import CELL_PROGRESS, report_progress
 from kvcore.custom_code import CustomCodeError
-from kvcore.lab import traceback_text
-from kvcore.lab.sampling import interrupt, sampled
-from kvcore.lab.traceback_text import find_source_files
+from kvcore.lab.checks import traceback_text
+from kvcore.lab.checks.sampling import interrupt, sampled
+from kvcore.lab.checks.traceback_text import find_source_files
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runtime.cpu_time import Moment, limited_by_caller
 from kvcore.sim.runtime.runner import prevent_collection

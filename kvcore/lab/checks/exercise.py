@@ -31,10 +31,11 @@ from typing import Literal, TypeAlias
 
 from kvcore.cluster.notebook import running_ipython
 from kvcore.custom_code import from_numpy
-from kvcore.lab import panels, progress_file, sandbox, stubs
-from kvcore.lab.answers import right_answers
-from kvcore.lab.exercise_modules import import_exercise
-from kvcore.lab.feedback import (
+from kvcore.lab import panels, progress_file
+from kvcore.lab.checks import sandbox, stubs
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise_modules import import_exercise
+from kvcore.lab.checks.feedback import (
     CheckResult,
     NotPassed,
     Verdict,

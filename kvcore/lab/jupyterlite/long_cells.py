@@ -11,7 +11,7 @@ from types import FrameType
 from typing import Any
 
 from kvcore.cluster.cell_progress import CELL_PROGRESS
-from kvcore.lab.sampling import interrupt, sampled
+from kvcore.lab.checks.sampling import interrupt, sampled
 
 ASK_SECONDS = 30.0
 _MAX_GAP_SECONDS = 1.0  # a longer gap between samples is a wait or a check

@@ -10,8 +10,8 @@ from typing import TypeAlias, cast
 from msgspec.structs import astuple, replace
 
 from kvcore.frames import decode_text
-from kvcore.lab.client_calls import place_call
-from kvcore.lab.feedback import clip
+from kvcore.lab.checks.feedback import clip
+from kvcore.lab.diagrams.client_calls import place_call
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.state import Role, State
 from kvcore.sim.network.exchange_recorder import Exchange

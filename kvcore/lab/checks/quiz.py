@@ -18,8 +18,8 @@ ignoring case and surrounding whitespace.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from kvcore.lab.exercise import Exercise, ExerciseKind
-from kvcore.lab.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.exercise import Exercise, ExerciseKind
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.structs import FrozenStruct
 
 

@@ -5,7 +5,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from kvcore.lab import sandbox
+from kvcore.lab.checks import sandbox
 from kvcore.verify.model_checker import Bounds, ModelChecker, SearchResult
 
 Searches: TypeAlias = Sequence[tuple[Bounds, tuple[str, ...]]]  # (bounds, initial events)

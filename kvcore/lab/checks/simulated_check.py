@@ -27,9 +27,9 @@ from msgspec.structs import replace
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.custom_code import from_numpy
-from kvcore.lab import sandbox
-from kvcore.lab.check_diagrams import defer_writes
-from kvcore.lab.feedback import Verdict, VerdictStatus, clip
+from kvcore.lab.checks import sandbox
+from kvcore.lab.checks.check_diagrams import defer_writes
+from kvcore.lab.checks.feedback import Verdict, VerdictStatus, clip
 from kvcore.limits import SECOND_NS
 
 VIRTUAL_SECONDS = 600.0

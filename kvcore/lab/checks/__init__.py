@@ -1,0 +1,1 @@
+"""The exercise framework: run a learner's answer, and explain the verdict."""

@@ -1,0 +1,1 @@
+"""Collect data from a running cluster for the diagrams of `kvcore.viz`."""

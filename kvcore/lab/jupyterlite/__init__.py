@@ -1,0 +1,1 @@
+"""Adaptations for the browser edition, where Python runs in Pyodide."""
