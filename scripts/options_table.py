@@ -1,8 +1,8 @@
-"""Update the option tables in docs/configuration.md from kvcore/server/options.py."""
+"""Update the option tables in docs/configuration.md from kvcore/server/config/options.py."""
 
 from pathlib import Path
 
-from kvcore.server.options import SECTIONS, Option
+from kvcore.server.config.options import SECTIONS, Option
 
 PAGE = Path(__file__).parent.parent / "docs" / "configuration.md"
 MARKER = "<!-- Generated below this line by `python -m scripts.options_table`. -->"

@@ -26,7 +26,7 @@ from typing import Protocol, cast
 
 from kvcore import limits
 from kvcore.limits import SECOND_NS, Nanos
-from kvcore.server.cluster_settings import RouteAddress
+from kvcore.server.config.cluster_settings import RouteAddress
 from kvcore.server.handshake import Handshake, HandshakeError, Introduction, encode_rejection
 
 _DATA, _ADDRESSES = 0, 1

@@ -28,8 +28,11 @@ from kvcore.limits import SECOND_NS
 from kvcore.node.config import NodeConfig
 from kvcore.node.io import StopMode
 from kvcore.node.node import Node
-from kvcore.server import flags, process
+from kvcore.server import process
 from kvcore.server.admin import Admin
+from kvcore.server.config import flags
+from kvcore.server.config.node_config import NATS_VERSION, build_node_config
+from kvcore.server.config.settings import Settings, SettingsError, read
 from kvcore.server.driver import Driver, DriverOptions, SystemClock
 from kvcore.server.gc_pauses import limit_gc_pauses
 from kvcore.server.listener import (
@@ -44,10 +47,8 @@ from kvcore.server.listener import (
 from kvcore.server.log import LogWriter
 from kvcore.server.mesh import Mesh
 from kvcore.server.monitoring import Monitoring
-from kvcore.server.node_config import NATS_VERSION, build_node_config
 from kvcore.server.process import ProcessError, measure_usage
 from kvcore.server.secrets import SecretsError, require_libraries
-from kvcore.server.settings import Settings, SettingsError, read
 from kvcore.server.stores import describe_error, durable_engines, open_engines
 from kvcore.server.tls import TlsAcceptor, TlsError, make_context
 from kvcore.storage.base import Storage, StorageError

@@ -30,7 +30,7 @@ from typing import Protocol
 
 from kvcore import limits
 from kvcore.limits import SECOND_NS
-from kvcore.server.cluster_settings import (
+from kvcore.server.config.cluster_settings import (
     ClusterError,
     ClusterSettings,
     RouteAddress,

@@ -14,8 +14,8 @@ from shlex import quote
 
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.node.consensus.identity import check_member
+from kvcore.server.config.settings import Settings
 from kvcore.server.log import LogWriter
-from kvcore.server.settings import Settings
 from kvcore.server.sync_report import ReportedFiles, SyncReport
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, DamagedStoreError, Reader, Storage, StorageError, View

@@ -24,7 +24,7 @@ from collections.abc import Callable
 from typing import cast
 
 from kvcore.limits import SECOND_NS
-from kvcore.server.auth_settings import TlsSettings
+from kvcore.server.config.auth_settings import TlsSettings
 from kvcore.server.driver import Driver
 from kvcore.server.listener import Connection, Listener
 

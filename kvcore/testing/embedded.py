@@ -18,12 +18,12 @@ from typing import Self
 from kvcore.limits import Nanos
 from kvcore.node.io import Effects, Event
 from kvcore.node.node import Node
+from kvcore.server.config.flags import FlagValue
+from kvcore.server.config.node_config import build_node_config
+from kvcore.server.config.settings import Settings, read
 from kvcore.server.driver import Driver, DriverOptions, SystemClock
-from kvcore.server.flags import FlagValue
 from kvcore.server.listener import Connection, bind
-from kvcore.server.node_config import build_node_config
 from kvcore.server.secrets import require_libraries
-from kvcore.server.settings import Settings, read
 from kvcore.server.tls import TlsAcceptor
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Storage, StorageError

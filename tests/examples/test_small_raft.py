@@ -16,7 +16,7 @@ from nats.js.errors import APIError
 from kvcore.cluster.remote import run_and_close
 from kvcore.lab import Cluster
 from kvcore.raft.kvcore_raft import KvcoreRaft
-from kvcore.server.load_class import LoadError, load_class
+from kvcore.server.config.load_class import LoadError, load_class
 from kvcore.sim.hosts import process
 from kvcore.sim.simulation import Simulation
 from kvcore.verify.fault_run import FaultRunConfig, fault_run

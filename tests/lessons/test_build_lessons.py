@@ -15,7 +15,7 @@ from kvcore.lab.checks.exercise import grade
 from kvcore.limits import MILLISECOND_NS
 from kvcore.raft.custom import AppendEntries, NotLeader, Output, RequestVote
 from kvcore.raft.kvcore_raft import KvcoreRaft
-from kvcore.server.load_class import load_class
+from kvcore.server.config.load_class import load_class
 from kvcore.storage.kvcore_log import KvcoreLog
 from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import RaftHarness

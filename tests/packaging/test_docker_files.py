@@ -78,7 +78,7 @@ def test_secrets_are_stable_private_and_readable_by_server(
     assert (clients / "url").read_text().strip() == inside
     assert len((servers / "peers").read_text().strip()) == 64
     assert {path.stat().st_mode & 0o777 for path in servers.iterdir()} == {0o400}
-    from kvcore.server.settings import read as settings
+    from kvcore.server.config.settings import read as settings
 
     read = settings({"config": str(servers / "server.conf")}, "kvcore", {})
     assert [(user.name, user.password) for user in read.users] == [("kvcore", password)]

@@ -11,12 +11,12 @@ import pytest
 from kvcore import limits
 from kvcore.limits import MILLISECOND_NS
 from kvcore.node.monitor.request import MonitorQuery, Report
-from kvcore.server import flags
+from kvcore.server.config import flags
+from kvcore.server.config.settings import Settings, read
 from kvcore.server.listener import is_loopback
 from kvcore.server.log import LogWriter
 from kvcore.server.main import Server
 from kvcore.server.monitoring import PATHS, HttpRequestError, Monitoring, parse
-from kvcore.server.settings import Settings, read
 from tests.support.servers import running
 from tests.support.wait import HANG_S
 

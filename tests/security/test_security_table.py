@@ -32,17 +32,17 @@ from kvcore.node.routing.protocol import (
     InterestChange,
     encode_frame,
 )
-from kvcore.server import flags
-from kvcore.server.auth_settings import TlsSettings
-from kvcore.server.cluster_settings import is_loopback_ip
+from kvcore.server.config import flags
+from kvcore.server.config.auth_settings import TlsSettings
+from kvcore.server.config.cluster_settings import is_loopback_ip
+from kvcore.server.config.node_config import build_node_config
+from kvcore.server.config.settings import Settings, read
 from kvcore.server.driver import Driver as ServerDriver
 from kvcore.server.driver import SystemClock
 from kvcore.server.listener import is_loopback
 from kvcore.server.log import LogWriter
 from kvcore.server.main import Server
-from kvcore.server.node_config import build_node_config
 from kvcore.server.secrets import CredentialVerifier, check_signature
-from kvcore.server.settings import Settings, read
 from kvcore.server.tls import TlsError, make_context
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.appendfile import AppendFile

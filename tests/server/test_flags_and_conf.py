@@ -5,10 +5,10 @@ import pytest
 from kvcore.limits import GIB, KIB, MINUTE_NS, SECOND_NS
 from kvcore.nats.permissions import Permissions, Responses, Rule
 from kvcore.node.config import NATS_TIMERS, ClusterConfig, NkeyUser, RaftTimers, User
-from kvcore.server import conf, flags
-from kvcore.server.auth_settings import TlsSettings
-from kvcore.server.cluster_settings import RouteAddress
-from kvcore.server.settings import SettingsError, read
+from kvcore.server.config import conf, flags
+from kvcore.server.config.auth_settings import TlsSettings
+from kvcore.server.config.cluster_settings import RouteAddress
+from kvcore.server.config.settings import SettingsError, read
 
 
 def settings(*argv: str, name: str = "kvcore", environment: dict[str, str] | None = None):

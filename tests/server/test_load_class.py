@@ -3,7 +3,7 @@
 import random
 import sys
 
-from kvcore.server.load_class import load_class
+from kvcore.server.config.load_class import load_class
 
 
 def test_file_imports_helpers_and_shadows_nothing(tmp_path, monkeypatch):

@@ -10,8 +10,8 @@ import pytest
 
 from kvcore import limits
 from kvcore.limits import MILLISECOND_NS, SECOND_NS
-from kvcore.server.auth_settings import TlsSettings
-from kvcore.server.cluster_settings import ClusterSettings, RouteAddress
+from kvcore.server.config.auth_settings import TlsSettings
+from kvcore.server.config.cluster_settings import ClusterSettings, RouteAddress
 from kvcore.server.handshake import Handshake, Introduction
 from kvcore.server.listener import bind
 from kvcore.server.mesh import Mesh

@@ -7,9 +7,9 @@ import signal
 import pytest
 
 from kvcore.node.config import User
+from kvcore.server.config.options import SECTIONS
+from kvcore.server.config.settings import SettingsError, read
 from kvcore.server.main import serve
-from kvcore.server.options import SECTIONS
-from kvcore.server.settings import SettingsError, read
 from scripts.options_table import PAGE, render_page
 from tests.support.raw_client import RawClient
 from tests.support.servers import KINDS, running

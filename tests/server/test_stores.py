@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from kvcore.server import stores
+from kvcore.server.config.settings import Settings, SettingsError, read
 from kvcore.server.log import LogWriter
-from kvcore.server.settings import Settings, SettingsError, read
 from kvcore.server.stores import LazyRocksStore, durable_engines, open_engines
 from kvcore.storage.base import Batch, StorageError
 from kvcore.storage.memory import MemoryStorage

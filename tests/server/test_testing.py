@@ -20,7 +20,7 @@ from nats.js.api import ConsumerConfig
 from kvcore import testing
 from kvcore.limits import SECOND_NS
 from kvcore.node.node import Node
-from kvcore.server.settings import SettingsError
+from kvcore.server.config.settings import SettingsError
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import StorageError
 from kvcore.storage.files import OsFileSystem

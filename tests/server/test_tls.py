@@ -12,7 +12,7 @@ from kvcore.limits import MILLISECOND_NS, SECOND_NS
 from kvcore.node.config import NodeConfig, User
 from kvcore.node.io import StopMode
 from kvcore.node.node import Node
-from kvcore.server.auth_settings import TlsSettings
+from kvcore.server.config.auth_settings import TlsSettings
 from kvcore.server.driver import Driver, SystemClock
 from kvcore.server.listener import bind
 from kvcore.server.tls import TlsAcceptor

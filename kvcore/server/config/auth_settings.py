@@ -30,7 +30,7 @@ from kvcore.limits import Nanos
 from kvcore.nats.nkeys import public_key
 from kvcore.nats.permissions import Permissions, Responses, Rule, is_valid_entry
 from kvcore.node.config import NkeyUser, User
-from kvcore.server.conf import (
+from kvcore.server.config.conf import (
     ConfError,
     ConfigEntry,
     Line,

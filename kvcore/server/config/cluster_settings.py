@@ -29,8 +29,8 @@ from msgspec.structs import replace
 from kvcore import limits
 from kvcore.limits import Nanos
 from kvcore.node.config import NATS_TIMERS, ClusterConfig, RaftTimers
-from kvcore.server.auth_settings import TlsSettings, read_tls
-from kvcore.server.conf import (
+from kvcore.server.config.auth_settings import TlsSettings, read_tls
+from kvcore.server.config.conf import (
     ConfError,
     ConfigEntry,
     OptionReader,

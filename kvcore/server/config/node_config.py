@@ -9,8 +9,8 @@ import base64
 import os
 
 from kvcore.node.config import NodeConfig
+from kvcore.server.config.settings import Settings
 from kvcore.server.secrets import CredentialVerifier, check_signature
-from kvcore.server.settings import Settings
 
 NATS_VERSION = "2.11.0"  # the nats-server version reported in INFO
 

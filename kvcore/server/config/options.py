@@ -9,7 +9,7 @@ docs/configuration.md shows the table; `python -m scripts.options_table` updates
 
 from typing import Literal
 
-from kvcore.server.conf import ConfError, ConfigEntry, read_switch
+from kvcore.server.config.conf import ConfError, ConfigEntry, read_switch
 from kvcore.structs import FrozenStruct
 
 

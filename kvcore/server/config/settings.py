@@ -20,10 +20,10 @@ from kvcore.limits import Nanos
 from kvcore.node.config import NkeyUser, User
 from kvcore.node.effect_runner import SyncPolicy
 from kvcore.raft.custom import MakeConsensus
-from kvcore.server import cluster_settings, conf, flags, options
-from kvcore.server.auth_settings import AUTH_READERS, TlsSettings, check_accounts
-from kvcore.server.cluster_settings import ClusterError, ClusterSettings
-from kvcore.server.conf import (
+from kvcore.server.config import cluster_settings, conf, flags, options
+from kvcore.server.config.auth_settings import AUTH_READERS, TlsSettings, check_accounts
+from kvcore.server.config.cluster_settings import ClusterError, ClusterSettings
+from kvcore.server.config.conf import (
     ConfError,
     ConfigEntry,
     OptionReader,
@@ -37,7 +37,7 @@ from kvcore.server.conf import (
     switch_reader,
     text_reader,
 )
-from kvcore.server.load_class import LoadError, load_class
+from kvcore.server.config.load_class import LoadError, load_class
 from kvcore.structs import FrozenStruct, repr_without
 
 DEFAULT_STORE = "./kvcore-data"
