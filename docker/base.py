@@ -155,7 +155,7 @@ def _add_file(tar: tarfile.TarFile, name: str, source: Path) -> None:
 def build(tag: str = TAG, extras: Sequence[str] = EXTRAS) -> str:
     """Import the image into Docker and return its tag. Raises OSError or `NoEngineError`."""
     sys.path.insert(0, str(ROOT))
-    from kvcore.cluster.docker_engine import engine
+    from kvcore.cluster.docker.engine import engine
 
     if not sys.platform.startswith("linux"):
         raise OSError("building a base image from the local Python requires Linux")

@@ -15,8 +15,8 @@ ROOT = Path(__file__).resolve().parent.parent
 
 def main() -> int:
     sys.path.insert(0, str(ROOT))
-    from kvcore.cluster.docker_engine import NoEngineError, engine
-    from kvcore.cluster.images import ImageError, ensure_image
+    from kvcore.cluster.docker.engine import NoEngineError, engine
+    from kvcore.cluster.docker.images import ImageError, ensure_image
 
     def print_progress(line: str) -> None:
         print(line, file=sys.stderr, flush=True)

@@ -6,7 +6,7 @@
                  kvcore cluster heal
 
 `up` runs the servers until it exits. The other commands find it through a file in the cluster's
-directory and send it requests (`cluster/supervisor.py`). On a terminal, `up` refreshes a status
+directory and send it requests (`cluster/local/supervisor.py`). On a terminal, `up` refreshes a status
 table every second. Otherwise it prints a line for each change.
 
 To run a cluster on several machines, start `kvcore serve` on each one.
@@ -26,8 +26,13 @@ from rich.console import Console
 from rich.live import Live
 from rich.table import Table
 
-from kvcore.cluster.docker_engine import NoEngineError, clean, engine
-from kvcore.cluster.supervisor import Supervisor, SupervisorError, collect_status, send_command
+from kvcore.cluster.docker.engine import NoEngineError, clean, engine
+from kvcore.cluster.local.supervisor import (
+    Supervisor,
+    SupervisorError,
+    collect_status,
+    send_command,
+)
 
 DIRECTORY = Path("kvcore-cluster")
 _REFRESH_SECONDS = 1.0

@@ -122,7 +122,7 @@ class Cluster(BaseCluster):
         """
         if _IN_BROWSER:
             return NoServers()
-        from kvcore.cluster.processes import ProcessCluster
+        from kvcore.cluster.local.processes import ProcessCluster
 
         return ProcessCluster(servers, auxiliary=auxiliary, **options)
 
@@ -141,7 +141,7 @@ class Cluster(BaseCluster):
         """
         if _IN_BROWSER:
             return NoServers()
-        from kvcore.cluster.containers import DockerCluster
+        from kvcore.cluster.docker.containers import DockerCluster
 
         return DockerCluster(servers, image=image, **options)
 
@@ -157,7 +157,7 @@ class Cluster(BaseCluster):
         """
         if _IN_BROWSER:
             return NoServers()
-        from kvcore.cluster.nats_processes import NatsProcessCluster
+        from kvcore.cluster.local.nats_processes import NatsProcessCluster
 
         return NatsProcessCluster(servers, auxiliary=auxiliary, **options)
 

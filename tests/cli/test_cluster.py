@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from kvcore.cluster.supervisor import STATE_FILE, SupervisorError, send_command
+from kvcore.cluster.local.supervisor import STATE_FILE, SupervisorError, send_command
 from tests.support.running_cluster import ENV, KVCORE, ClusterUpProcess, kvcore
 from tests.support.wait import HANG_S, eventually
 

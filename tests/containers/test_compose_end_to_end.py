@@ -13,8 +13,8 @@ from urllib.error import HTTPError
 
 import pytest
 
-from kvcore.cluster import images
-from kvcore.cluster.docker_engine import connect
+from kvcore.cluster.docker import images
+from kvcore.cluster.docker.engine import connect
 from kvcore.cluster.programs import free_ports
 from tests.support.compose_project import check_failover, compose_project
 from tests.support.require import ROOT, require

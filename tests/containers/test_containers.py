@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from kvcore.cluster import docker_engine
-from kvcore.cluster.docker_engine import CLUSTER, OWNER
+from kvcore.cluster.docker import engine as docker_engine
+from kvcore.cluster.docker.engine import CLUSTER, OWNER
 from kvcore.lab import Cluster, NotSupportedError
 from tests.support.require import ROOT
 from tests.support.wait import HANG_S, eventually

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvcore import executables
-from kvcore.cluster import images
+from kvcore.cluster.docker import images
 from tests.support.require import program, require
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="images are made on Linux")

@@ -4,8 +4,8 @@ import gc
 
 import pytest
 
-from kvcore.cluster import docker_engine
-from kvcore.cluster.docker_engine import NoEngineError
+from kvcore.cluster.docker import engine as docker_engine
+from kvcore.cluster.docker.engine import NoEngineError
 from kvcore.lab import Cluster
 
 

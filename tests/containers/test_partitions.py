@@ -23,8 +23,9 @@ from nats.errors import NoRespondersError
 from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.errors import APIError, NoStreamResponseError
 
-from kvcore.cluster import BaseCluster, images
-from kvcore.cluster.docker_engine import connect
+from kvcore.cluster import BaseCluster
+from kvcore.cluster.docker import images
+from kvcore.cluster.docker.engine import connect
 from kvcore.lab import Cluster
 from tests.support.require import missing, require
 from tests.support.wait import HANG_S

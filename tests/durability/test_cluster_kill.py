@@ -17,7 +17,7 @@ from signal import SIGKILL
 
 import pytest
 
-from kvcore.cluster.process_group import ProcessGroup
+from kvcore.cluster.local.process_group import ProcessGroup
 from tests.durability.load import (
     CONFIG,
     STREAM,

@@ -242,7 +242,7 @@ def test_interrupted_start_cleans_up(tmp_path, monkeypatch):
     def interrupted(_count):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("kvcore.cluster.process_group.free_ports", interrupted)
+    monkeypatch.setattr("kvcore.cluster.local.process_group.free_ports", interrupted)
     with pytest.raises(KeyboardInterrupt):
         Cluster.processes(3)
     assert list(tmp_path.iterdir()) == []

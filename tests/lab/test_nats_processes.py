@@ -14,7 +14,7 @@ import pytest
 
 from kvcore import executables
 from kvcore.cluster import Cluster, NotSupportedError
-from kvcore.cluster.nats_processes import NoNatsServer
+from kvcore.cluster.local.nats_processes import NoNatsServer
 from kvcore.cluster.remote import run_and_close
 from tests.support.require import require
 from tests.support.retry import retry_until_available

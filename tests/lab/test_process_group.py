@@ -9,7 +9,7 @@ from contextlib import closing, suppress
 import nats
 import pytest
 
-from kvcore.cluster.process_group import ProcessGroup
+from kvcore.cluster.local.process_group import ProcessGroup
 from kvcore.lab import Cluster
 from tests.support.servers import is_running
 from tests.support.wait import HANG_S, eventually

@@ -15,7 +15,7 @@ import pytest
 import yaml
 from packaging.requirements import Requirement
 
-from kvcore.cluster import images
+from kvcore.cluster.docker import images
 from tests.support.docker_engine import compose
 
 ROOT = Path(__file__).parents[2]

@@ -21,7 +21,7 @@ from random import Random
 import pytest
 
 from kvcore import limits
-from kvcore.cluster.server_process import SERVE_COMMAND
+from kvcore.cluster.local.server_process import SERVE_COMMAND
 from kvcore.limits import MIB
 from kvcore.nats.connect import ConnectOptions
 from kvcore.nats.permissions import Permissions, Rule

@@ -11,7 +11,7 @@ from itertools import takewhile
 
 import pytest
 
-from kvcore.cluster.server_process import SERVE_COMMAND
+from kvcore.cluster.local.server_process import SERVE_COMMAND
 from tests.support.raw_client import Delivery, RawClient
 from tests.support.require import ROOT, program, require
 from tests.support.servers import running, start

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.cluster.server_process import SERVE_COMMAND
+from kvcore.cluster.local.server_process import SERVE_COMMAND
 from tests.support.raw_client import Delivery, RawClient
 from tests.support.require import program, require
 from tests.support.servers import running

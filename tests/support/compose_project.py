@@ -13,7 +13,7 @@ from pathlib import Path
 import nats
 from nats.errors import Error as NatsError
 
-from kvcore.cluster.docker_engine import connect
+from kvcore.cluster.docker.engine import connect
 from tests.support.docker_engine import compose
 from tests.support.require import ROOT
 from tests.support.wait import HANG_S, eventually

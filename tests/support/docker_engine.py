@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from kvcore.cluster.docker_engine import NoEngineError, connect
+from kvcore.cluster.docker.engine import NoEngineError, connect
 from tests.support.require import skip_or_fail
 from tests.support.wait import HANG_S, eventually
 

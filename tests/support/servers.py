@@ -19,8 +19,8 @@ from typing import Any
 
 import psutil
 
-from kvcore.cluster.server_process import SERVE_COMMAND, ServerProcess
-from kvcore.cluster.watchdog import Watchdog
+from kvcore.cluster.local.server_process import SERVE_COMMAND, ServerProcess
+from kvcore.cluster.local.watchdog import Watchdog
 from kvcore.server.log import FAILED_REQUEST
 from tests.support.require import program
 from tests.support.wait import eventually

@@ -29,7 +29,7 @@ from tornado.netutil import bind_sockets
 from tornado.web import Application, HTTPError, RequestHandler
 
 from kvcore.cluster import BaseCluster, Cluster, run
-from kvcore.cluster.watchdog import Watchdog
+from kvcore.cluster.local.watchdog import Watchdog
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import Run, begin_at, fleet_view
 from kvcore.viz.palette import stylesheet

@@ -13,7 +13,7 @@ from nats.errors import Error as NatsError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster, Cluster
-from kvcore.cluster.nats_processes import NoNatsServer
+from kvcore.cluster.local.nats_processes import NoNatsServer
 from kvcore.lab.checks.feedback import print_message
 
 MAX_PUTS = 3_000

@@ -78,7 +78,7 @@ def open_containers(*, enabled: bool) -> BaseCluster | None:
     if not enabled:
         print("Skipped: this cell needs Docker. If you have it, set enabled=True.")
         return None
-    from kvcore.cluster.docker_engine import NoEngineError
+    from kvcore.cluster.docker.engine import NoEngineError
 
     try:
         return Cluster.docker(3)

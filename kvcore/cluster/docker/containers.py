@@ -24,9 +24,11 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from kvcore.cluster import docker_engine, images, replicas
+from kvcore.cluster import replicas
 from kvcore.cluster.base import ServerCard, complete_partition
-from kvcore.cluster.process_group import START_SECONDS
+from kvcore.cluster.docker import engine as docker_engine
+from kvcore.cluster.docker import images
+from kvcore.cluster.local.process_group import START_SECONDS
 from kvcore.cluster.programs import free_ports, request
 from kvcore.cluster.remote import RealCluster
 

@@ -30,7 +30,7 @@ class Watchdog:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self._process = subprocess.Popen(  # noqa: S603 - our own program
-            [sys.executable, "-P", "-m", "kvcore.cluster.watchdog", str(directory)],
+            [sys.executable, "-P", "-m", "kvcore.cluster.local.watchdog", str(directory)],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

@@ -18,8 +18,8 @@ from random import Random
 from signal import SIGCONT, SIGKILL, SIGTERM
 
 from kvcore.cluster.base import complete_partition
+from kvcore.cluster.local.server_process import AdminError, ServerProcess
 from kvcore.cluster.programs import free_ports, request
-from kvcore.cluster.server_process import AdminError, ServerProcess
 
 START_SECONDS = 300.0  # bounds a hung start; an exit is detected immediately
 _POLL_SECONDS = 0.005

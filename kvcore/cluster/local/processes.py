@@ -16,10 +16,10 @@ from functools import partial
 from pathlib import Path
 
 from kvcore.cluster.base import ServerCard
-from kvcore.cluster.process_group import ProcessGroup
+from kvcore.cluster.local.process_group import ProcessGroup
+from kvcore.cluster.local.server_process import ServerProcess
+from kvcore.cluster.local.watchdog import Watchdog
 from kvcore.cluster.remote import RealCluster
-from kvcore.cluster.server_process import ServerProcess
-from kvcore.cluster.watchdog import Watchdog
 
 
 class LocalCluster(RealCluster):

@@ -20,8 +20,8 @@ from random import Random
 from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
 from typing import Any
 
+from kvcore.cluster.local.watchdog import Watchdog
 from kvcore.cluster.programs import environment
-from kvcore.cluster.watchdog import Watchdog
 from kvcore.server.admin import AdminError, send_admin_command
 from kvcore.server.sync_report import truncate_unsynced
 

@@ -158,7 +158,7 @@ class Reaper:
 
     def __init__(self, cluster: str) -> None:
         self._process = subprocess.Popen(  # noqa: S603 - our own program
-            [sys.executable, "-P", "-m", "kvcore.cluster.docker_engine", cluster],
+            [sys.executable, "-P", "-m", "kvcore.cluster.docker.engine", cluster],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

@@ -23,7 +23,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from kvcore.cluster.process_group import START_SECONDS, ProcessGroup
+from kvcore.cluster.local.process_group import START_SECONDS, ProcessGroup
 from kvcore.cluster.programs import request
 from kvcore.server.admin import AdminError
 

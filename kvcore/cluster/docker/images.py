@@ -23,7 +23,7 @@ from typing import Any
 
 from kvcore import executables
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 BASE = "python:3.12-slim"
 LOCAL_BASE = "kvcore-base:local"
 NATS = "nats:2.15.2"

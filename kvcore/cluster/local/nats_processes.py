@@ -15,8 +15,8 @@ from tempfile import mkdtemp
 from typing import Any
 
 from kvcore import executables
-from kvcore.cluster.processes import LocalCluster
-from kvcore.cluster.server_process import ServerProcess
+from kvcore.cluster.local.processes import LocalCluster
+from kvcore.cluster.local.server_process import ServerProcess
 from kvcore.sim.errors import NoTracebackError
 
 _DOCKER_ONLY = ("partition", "heal")
