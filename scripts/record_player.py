@@ -15,7 +15,7 @@ from PIL import Image
 from playwright.sync_api import sync_playwright
 
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.cluster_player.player import player
+from kvcore.lab.players import player
 from kvcore.sim.simulation import Simulation
 from scripts.website.split import split
 

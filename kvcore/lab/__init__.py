@@ -10,7 +10,6 @@ from kvcore.cluster import Cluster, NotSupportedError, run
 from kvcore.cluster.cell_progress import CELL_PROGRESS
 from kvcore.cluster.notebook import SHELL, running_ipython
 from kvcore.lab.checks.exercise import check, hint, reveal, show_trace, use
-from kvcore.lab.cluster_player.player import player
 from kvcore.lab.diagrams.client_calls import record, wire_diagram
 from kvcore.lab.diagrams.cluster_diagrams import bucket_log, group_servers, server_cards
 from kvcore.lab.diagrams.group_diagrams import (
@@ -24,13 +23,14 @@ from kvcore.lab.jupyterlite.kernel import patch_kernel
 from kvcore.lab.jupyterlite.long_cells import LongCells
 from kvcore.lab.jupyterlite.stored_outputs import use_stored_outputs
 from kvcore.lab.nats_comparison import expectations, expected
+from kvcore.lab.players import player
 from kvcore.lab.predictions import outcome, predict
 from kvcore.lab.preflight_check import preflight
 from kvcore.lab.progress_report import progress, progress_frame
 from kvcore.lab.source import show_source
 from kvcore.lab.sweeps import sweep
 from kvcore.lab.work_archive import pack_work, unpack_work
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.viz.disklayers import disk_layers
 from kvcore.viz.figure import show, show_widget
 from kvcore.viz.logstrip import log_strip

@@ -8,7 +8,7 @@ from pathlib import Path
 from textwrap import fill, indent
 from types import FrameType
 
-from kvcore.playback.page import render_page
+from kvcore.player.page import render_page
 from kvcore.sim.faults.nemesis import Fault
 from kvcore.testing.recording import record_scenario
 from kvcore.testing.run import ScenarioResult

@@ -1,9 +1,9 @@
 """Convert a scenario to a player recording that includes its application processes."""
 
 from kvcore.limits import PLAYED_RECORDS_COUNT, SECOND_NS
-from kvcore.playback.events import EventReader
-from kvcore.playback.recording import PlayerEvent, Recording
-from kvcore.playback.state import StatePatch
+from kvcore.player.events import EventReader
+from kvcore.player.recording import PlayerEvent, Recording
+from kvcore.player.state import StatePatch
 from kvcore.testing.run import ScenarioResult
 from kvcore.testing.timeline import TimelineEntry
 

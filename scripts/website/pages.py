@@ -15,8 +15,8 @@ from nbconvert.filters import markdown2html
 
 from kvcore import lessons as course
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.cluster_player.player import player
 from kvcore.lab.jupyterlite.stored_outputs import TAG
+from kvcore.lab.players import player
 from kvcore.sim.simulation import Simulation
 from kvcore.viz.palette import stylesheet
 from scripts.outputs import execute

@@ -9,7 +9,7 @@ from typing import TypeAlias
 # Prints the status of the newest player's cluster, even if the lesson has reassigned its variables.
 _BEHIND = """
 from ipywidgets.widgets.widget import _instances
-from kvcore.lab.cluster_player.widget import PlayerWidget
+from kvcore.player.widget import PlayerWidget
 player = [each for each in _instances.values() if isinstance(each, PlayerWidget)][-1]
 print(*(f"{each.name} is {each.status}" for each in player.cluster.servers))
 """

@@ -62,8 +62,8 @@ def test_fork_before_crash_continues_without_it(lab):
 
 
 STATE_AT = """
-from kvcore.playback.events import EventReader
-from kvcore.playback.state import state_after, build_table
+from kvcore.player.events import EventReader
+from kvcore.player.state import state_after, build_table
 reader = EventReader(cluster.simulation)
 reader.read()
 before = [each.change for each in reader.recording.events if each.at <= {at}]

@@ -8,10 +8,10 @@ import pytest
 from nats.js.api import KeyValueConfig
 
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.cluster_player.player import player
-from kvcore.playback.events import EventReader
-from kvcore.playback.page import bundle_scripts
-from kvcore.playback.state import apply, state_after
+from kvcore.lab.players import player
+from kvcore.player.events import EventReader
+from kvcore.player.page import bundle_scripts
+from kvcore.player.state import apply, state_after
 from kvcore.sim.simulation import Simulation
 from kvcore.viz.palette import get_term_tint, named
 from tests.browser.conftest import FLAGS

@@ -7,7 +7,7 @@ from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 from kvcore.cluster import Cluster, NotSupportedError, run_isolated
 from kvcore.cluster.remote import run_and_close
 from kvcore.lab.diagrams.client_calls import record, wire_diagram
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 
 
 def timeline(script):

@@ -11,10 +11,10 @@ from nats.js.errors import KeyWrongLastSequenceError
 from kvcore import limits
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.jetstream.stream import publish
-from kvcore.lab.cluster_player.player import player
-from kvcore.playback.events import VOTE_REJECTED, EventReader
-from kvcore.playback.message_text import GAVE_UP
-from kvcore.playback.state import apply, build_table, state_after
+from kvcore.lab.players import player
+from kvcore.player.events import VOTE_REJECTED, EventReader
+from kvcore.player.message_text import GAVE_UP
+from kvcore.player.state import apply, build_table, state_after
 from kvcore.sim.simulation import Simulation
 from kvcore.verify.fault_run import fault_run
 

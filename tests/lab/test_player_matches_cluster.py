@@ -5,7 +5,7 @@ from collections import deque
 import pytest
 
 from kvcore import limits
-from kvcore.playback.state import apply
+from kvcore.player.state import apply
 from kvcore.sim.faults.nemesis import OPERATIONAL_FAULTS
 from tests.support.observed_run import GROUP, label_write, observe_run
 

@@ -9,7 +9,7 @@ import msgspec
 
 from kvcore.cluster.recording_client import OperationLog, RecordingClient
 from kvcore.jetstream.commands import Publish, decode
-from kvcore.playback.events import EventReader
+from kvcore.player.events import EventReader
 from kvcore.raft.entry import EntryKind
 from kvcore.sim.faults.nemesis import WEIGHTS, Nemesis, schedule
 from kvcore.sim.faults.workload import Workload, WorkloadConfig

@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from kvcore.lab import player
-from kvcore.playback.state import state_after
+from kvcore.player.state import state_after
 from kvcore.testing import NondeterminismWarning, ScenarioOptions, find_failure, recording, simulate
 from kvcore.testing.failure import format_timeline
 from kvcore.testing.timeline import TimelineEntry

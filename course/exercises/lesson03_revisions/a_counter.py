@@ -31,7 +31,7 @@ from kvcore.lab.checks.check_diagrams import defer_interleaving
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.sim.network.request_gate import get_transport
 
 CONTENDING_CLIENTS = "ABCDEF"

@@ -19,7 +19,7 @@ from nats.js.kv import KeyValue
 from kvcore.cluster import BaseCluster
 from kvcore.lab.checks.feedback import short_repr
 from kvcore.lab.checks.simulated_check import call_answer
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.sim.interleavings import Interleavings
 from kvcore.sim.network.exchange_recorder import Exchange, ExchangeRecorder
 from kvcore.sim.network.request_gate import Interleaving, RequestGate, interleave

@@ -32,7 +32,7 @@ from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.limits import SECOND_NS
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.sim.faults.operations import BucketEntry
 from kvcore.sim.network.exchange_recorder import Exchange, ExchangeRecorder
 from kvcore.sim.network.request_gate import RequestGate, get_transport

@@ -23,7 +23,7 @@ from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.sim.interleavings import Interleavings
 from kvcore.sim.network.exchange_recorder import ExchangeRecorder
 from kvcore.sim.network.request_gate import RequestGate, interleave

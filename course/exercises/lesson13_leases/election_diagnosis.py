@@ -16,7 +16,7 @@ from course.exercises.lesson13_leases.election_tests import (
 )
 from course.exercises.lesson13_leases.job import STARTED
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.sim.tracing.kv_protocol import parse_request
 from kvcore.structs import FrozenStruct
 from kvcore.testing import ScenarioResult

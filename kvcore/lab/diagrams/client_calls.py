@@ -7,7 +7,7 @@ from kvcore.cluster import BaseCluster
 from kvcore.cluster.client_trace import ClientExchangeRecorder
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.limits import MILLISECOND_NS, Nanos
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.sim.network.exchange_recorder import Exchange, ExchangeRecorder
 from kvcore.viz.figure import Picture
 from kvcore.viz.spacetime import Band, TimelineCall, call_diagram

@@ -15,7 +15,7 @@ from kvcore.lab.diagrams.client_calls import place_call
 from kvcore.lab.diagrams.cluster_diagrams import current_partition, group_name
 from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcore.node.node import Node
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.raft.state import Role
 from kvcore.sim.hosts.views import ReplicaView
 from kvcore.sim.network.exchange_recorder import Exchange, ExchangeRecorder

@@ -13,17 +13,17 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from kvcore.limits import PLAYED_RECORDS_COUNT, SECOND_NS, Nanos
-from kvcore.playback.bucket import CommittedBucket
-from kvcore.playback.call_text import describe
-from kvcore.playback.message_text import (
+from kvcore.player.bucket import CommittedBucket
+from kvcore.player.call_text import describe
+from kvcore.player.message_text import (
     GAVE_UP,
     describe_read_check,
     describe_request,
     describe_rpc,
     describe_timeout,
 )
-from kvcore.playback.recording import PlayerEvent, Recording, RecordingOffset
-from kvcore.playback.state import StatePatch, prune_state, state_after
+from kvcore.player.recording import PlayerEvent, Recording, RecordingOffset
+from kvcore.player.state import StatePatch, prune_state, state_after
 from kvcore.sim.network.client_traffic import ClientTraffic, WatchDelivery
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.simulation import Simulation

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from kvcore.playback.call_text import describe
+from kvcore.player.call_text import describe
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.trace import Field
 

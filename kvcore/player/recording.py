@@ -16,7 +16,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from kvcore.playback.state import PlayerState, StatePatch
+from kvcore.player.state import PlayerState, StatePatch
 from kvcore.sim.hosts.views import META
 
 

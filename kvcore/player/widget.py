@@ -24,9 +24,9 @@ from nats.js.errors import InvalidKeyError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.playback.events import EventReader
-from kvcore.playback.page import bundle_scripts, bundle_styles
-from kvcore.playback.recording import Recording
+from kvcore.player.events import EventReader
+from kvcore.player.page import bundle_scripts, bundle_styles
+from kvcore.player.recording import Recording
 from kvcore.sim import errors
 
 _FAULT_METHODS = (
