@@ -6,8 +6,8 @@
                  kvcore cluster heal
 
 `up` runs the servers until it exits. The other commands find it through a file in the cluster's
-directory and send it requests (`cluster/local/supervisor.py`). On a terminal, `up` refreshes a status
-table every second. Otherwise it prints a line for each change.
+directory and send it requests (`cluster/local/supervisor.py`). On a terminal, `up` refreshes a
+status table every second. Otherwise it prints a line for each change.
 
 To run a cluster on several machines, start `kvcore serve` on each one.
 """

@@ -3,8 +3,8 @@
 IPython runs each top-level statement of a cell through `run_code`. That method is replaced on the
 shell's instance: while a simulation is current, each statement, sync or async, runs on the
 simulation's event loop and not on the kernel's. A statement that opens a cluster moves to that
-cluster's loop (`sim/runtime/handoff.py`). The nested statements of magics find the loop running and are run
-as they are.
+cluster's loop (`sim/runtime/handoff.py`). The nested statements of magics find the loop running and
+are run as they are.
 
 An interrupted or stalled statement is canceled. A custom exception handler shows the reason instead
 of CancelledError, and hides nats-py's internal frames in tracebacks.

@@ -1,7 +1,7 @@
 """The order of an event-loop iteration's effects, and the fsync policy.
 
-The real server (`server/driver.py`) and the simulator (`sim/hosts/process.py`) both use this module, so a
-simulation tests the order that runs in production:
+The real server (`server/driver.py`) and the simulator (`sim/hosts/process.py`) both use this
+module, so a simulation tests the order that runs in production:
 
 1. Send to clients and peers, so that they can work while this server writes. This is safe because a
    node creates an acknowledgment only after the `Synced` event for an earlier batch.

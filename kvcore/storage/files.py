@@ -5,7 +5,8 @@ creation or removal is durable once the *directory* is fsynced. Until then, each
 not survive a power cut, independently of the others.
 
 `OsFileSystem` hides the platform differences: macOS needs `F_FULLFSYNC` to reach stable storage,
-and Windows can't fsync a directory. `sim/hosts/disk.py` has a simulated disk that loses unsynced data.
+and Windows can't fsync a directory. `sim/hosts/disk.py` has a simulated disk that loses unsynced
+data.
 """
 
 import errno

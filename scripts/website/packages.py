@@ -113,7 +113,7 @@ def _build_lock_entry(name: str, wheel: Path, depends: list[str]) -> dict[str, o
 
 
 def _build_empty_wheel(folder: Path, name: str) -> Path:
-    """Build a placeholder for a kernel dependency that is unused (`kvcore/lab/jupyterlite/kernel.py`)."""
+    """Build a placeholder for an unused kernel dependency (`kvcore/lab/jupyterlite/kernel.py`)."""
     wheel = folder / f"{name}-0-py3-none-any.whl"
     with zipfile.ZipFile(wheel, "w") as archive:
         metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: 0\n"

@@ -58,7 +58,7 @@ def _substitute_cell(lines: list[str]) -> list[str]:
     match = _OUTCOME.search("".join(lines))
     predicted = (prediction(match["id"]) if match else "") or NO_PREDICTION
     call = f"stored_outputs.show_stored({cell!r}, {predicted!r})"
-    return [f"from kvcore.lab import stored_outputs; {call}\n"]
+    return [f"from kvcore.lab.jupyterlite import stored_outputs; {call}\n"]
 
 
 @cache

@@ -12,7 +12,7 @@ A partition delays data without notifying either end. When it heals, the data is
 if the sender has closed the connection by then. Only keep-alives detect a long partition. A reset
 is a separate fault (`reset_both_ends`).
 
-`network.py` manages listeners, and `peer_links.py` connects servers.
+`client_network.py` manages listeners, and `peer_links.py` connects servers.
 """
 
 import asyncio
