@@ -4,7 +4,7 @@
 ARG BASE=python:3.12-slim
 FROM ${BASE}
 
-ENV PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=/opt/kvcore \
+ENV PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=/opt/kvcore:/opt/kvcore/course \
     HOME=/opt/kvcore/work/.home
 COPY docker/install.py docker/health.py docker/start_lab.py /opt/docker/
 COPY pyproject.toml LICENSE /opt/kvcore/

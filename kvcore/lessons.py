@@ -10,7 +10,9 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
-COURSE = Path(__file__).resolve().parents[1] / "course"  # in a checkout and in site-packages
+_ROOT = Path(__file__).resolve().parents[1]  # site-packages or a checkout
+_INSTALLED_COURSE = _ROOT / "kvcourse" / "notebooks"
+COURSE = _INSTALLED_COURSE if _INSTALLED_COURSE.is_dir() else _ROOT / "course"
 GLOSSARY = "glossary.md"
 START_PAGE = "index.ipynb"
 MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when it was copied

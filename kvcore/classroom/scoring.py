@@ -118,7 +118,7 @@ def _is_course_code(answer: object) -> bool:
     if isinstance(answer, list | tuple):
         return bool(answer) and all(map(_is_course_code, answer))
     module = str(getattr(answer, "__module__", ""))
-    return callable(answer) and module.startswith(("kvcore.", "course."))
+    return callable(answer) and module.startswith(("kvcore.", "kvcourse."))
 
 
 def _fill_unanswered(answer: object) -> object:

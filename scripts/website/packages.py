@@ -47,7 +47,7 @@ FROM_PYPI = {
 IMPORTS = {  # import names that differ from the package name
     "nats-py": ["nats"],
     "pyodide-kernel": ["pyodide_kernel"],
-    "kvcore": ["kvcore", "course"],
+    "kvcore": ["kvcore", "kvcourse"],
 }
 _CORE = ("pyodide.mjs", "pyodide.asm.mjs", "pyodide.asm.wasm", "python_stdlib.zip")
 
@@ -125,11 +125,10 @@ def _build_course_wheel(folder: Path) -> Path:
     """Build one wheel that contains kvcore and the exercises."""
     wheel = folder / f"kvcore-{__version__}-py3-none-any.whl"
     with zipfile.ZipFile(wheel, "w", zipfile.ZIP_DEFLATED) as archive:
-        archive.write(ROOT / "course/__init__.py", "course/__init__.py")
-        for part in ("kvcore", "course/exercises", "course/examples"):
-            for file in sorted((ROOT / part).rglob("*")):
+        for package in (ROOT / "kvcore", ROOT / "course" / "kvcourse"):
+            for file in sorted(package.rglob("*")):
                 if file.is_file() and "__pycache__" not in file.parts:
-                    archive.write(file, file.relative_to(ROOT))
+                    archive.write(file, file.relative_to(package.parent))
         metadata = f"Metadata-Version: 2.1\nName: kvcore\nVersion: {__version__}\n"
         archive.writestr(f"kvcore-{__version__}.dist-info/METADATA", metadata)
         stored = json.dumps(stored_outputs_of_lessons(), ensure_ascii=False)

@@ -1,4 +1,4 @@
-"""`course/examples/small_raft.py` as a custom consensus class, under clients and faults.
+"""`course/kvcourse/small_raft.py` as a custom consensus class, under clients and faults.
 
 Some tests also run kvcore's own Raft behind the same interface.
 """
@@ -25,7 +25,7 @@ from tests.support.retry import retry_until_available
 from tests.support.seeds import seeds
 from tests.support.wait import HANG_S, PAUSE_S
 
-FILE = Path(__file__).parents[2] / "course" / "examples" / "small_raft.py"
+FILE = Path(__file__).parents[2] / "course" / "kvcourse" / "small_raft.py"
 SmallRaft = load_class(f"{FILE}:SmallRaft")
 
 

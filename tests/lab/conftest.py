@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-import course
+import kvcourse
 from kvcore.lab import progress_file
 from kvcore.lab.checks import exercise
 
@@ -33,4 +33,4 @@ def signals(request, monkeypatch):
 @pytest.fixture
 def sample_course(monkeypatch):
     """Add the sample lessons 90 and 91 to the course."""
-    monkeypatch.setattr(course, "__path__", [*course.__path__, str(SAMPLE / "course")])
+    monkeypatch.setattr(kvcourse, "__path__", [*kvcourse.__path__, str(SAMPLE / "kvcourse")])

@@ -70,7 +70,7 @@ def test_infinite_wait_reports_its_line():
 @pytest.fixture(scope="module")
 def kernel():
     kernel = Kernel(KVCOURSE_PROGRESS="off")
-    kernel.run(f"import course; course.__path__.append({str(SAMPLE / 'course')!r})")
+    kernel.run(f"import kvcourse; kvcourse.__path__.append({str(SAMPLE / 'kvcourse')!r})")
     reply = kernel.run(SETUP)
     assert (reply.error, reply.stderr) == ("", "")
     yield kernel

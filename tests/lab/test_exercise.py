@@ -173,7 +173,7 @@ def test_rejects_unknown_exercise(unknown):
 
 @pytest.fixture
 def empty_module_path(monkeypatch, tmp_path):
-    for name in [name for name in sys.modules if name.partition(".")[0] == "course"]:
+    for name in [name for name in sys.modules if name.partition(".")[0] == "kvcourse"]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setattr(sys, "path", [str(tmp_path)])
     return tmp_path
@@ -185,8 +185,8 @@ def test_missing_course_package_is_reported(empty_module_path):
 
 
 def test_file_that_shadows_the_course_package_is_named(empty_module_path):
-    (empty_module_path / "course.py").write_text("x = 1")
-    with pytest.raises(LookupError, match=r"course\.py"):
+    (empty_module_path / "kvcourse.py").write_text("x = 1")
+    with pytest.raises(LookupError, match=r"kvcourse\.py"):
         check("90a", double)
 
 

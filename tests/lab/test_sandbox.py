@@ -10,7 +10,6 @@ from contextlib import suppress
 
 import pytest
 
-from course.exercises.lesson10_storage.b_fsync_order import PendingWork
 from kvcore import limits
 from kvcore.lab.checks import sandbox, simulated_check
 from kvcore.lab.checks.sandbox import Failure, ReturnedValue
@@ -18,6 +17,7 @@ from kvcore.sim.runtime import runner
 from kvcore.sim.runtime.cpu_time import Moment
 from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.viz import StripEntry
+from kvcourse.exercises.lesson10_storage.b_fsync_order import PendingWork
 from tests.support import wrong_code
 from tests.support.wait import HANG_S
 from tests.support.wrong_code import (

@@ -2,12 +2,6 @@
 
 import pytest
 
-from course.exercises.build3_replication.parts import FixedLeader
-from course.exercises.build4_elections.c_stable_leader import ElectionsRandomTimeout
-from course.exercises.build4_elections.replica import Replica
-from course.exercises.build5_raft import a_full_raft
-from course.exercises.build5_raft.experiments import NaiveRaft, save_class
-from course.exercises.build5_raft.fault_runs import hash_class, run_next_seeds
 from kvcore.jetstream.stream.kvcore_store import KvcoreStore
 from kvcore.lab import player, progress, progress_file
 from kvcore.lab.checks.answers import right_answers
@@ -19,6 +13,12 @@ from kvcore.server.config.load_class import load_class
 from kvcore.storage.kvcore_log import KvcoreLog
 from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.exercises.build3_replication.parts import FixedLeader
+from kvcourse.exercises.build4_elections.c_stable_leader import ElectionsRandomTimeout
+from kvcourse.exercises.build4_elections.replica import Replica
+from kvcourse.exercises.build5_raft import a_full_raft
+from kvcourse.exercises.build5_raft.experiments import NaiveRaft, save_class
+from kvcourse.exercises.build5_raft.fault_runs import hash_class, run_next_seeds
 
 
 @pytest.fixture(autouse=True)

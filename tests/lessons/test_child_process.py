@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from course.exercises.lesson00_start import child_process
-from course.exercises.lesson00_start.child_process import SecondPython, is_running
+from kvcourse.exercises.lesson00_start import child_process
+from kvcourse.exercises.lesson00_start.child_process import SecondPython, is_running
 
 pytestmark = pytest.mark.slow
 

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from course.exercises.lesson05_commit import b_append_rule
-from course.exercises.lesson05_commit.a_commit_rule import figure_8, find_lost_commit
-from course.exercises.lesson05_commit.experiments import logs_of, pointers_of
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.lab.diagrams.group_diagrams import group_steps
 from kvcore.raft.rules import PAPER
 from kvcore.verify.raft_harness import NotElectedError, RaftHarness
+from kvcourse.exercises.lesson05_commit import b_append_rule
+from kvcourse.exercises.lesson05_commit.a_commit_rule import figure_8, find_lost_commit
+from kvcourse.exercises.lesson05_commit.experiments import logs_of, pointers_of
 
 
 def commits_any_term(matches, log, term, commit):

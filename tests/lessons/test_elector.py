@@ -6,9 +6,9 @@ from contextlib import suppress
 import nats.errors
 import pytest
 
-from course.exercises.lesson13_leases import b_elector, election_tests
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.exercise import grade
+from kvcourse.exercises.lesson13_leases import b_elector, election_tests
 from tests.support.grading import TIMEOUT_FACTOR
 from tests.support.wait import HANG_S
 

@@ -6,11 +6,11 @@ from functools import cache
 
 import pytest
 
-from course.exercises.lesson15_fleet import c_rollout, d_game_day
-from course.exercises.lesson15_fleet.d_game_day import COMPONENT_EXERCISES, components_with_watch
-from course.exercises.lesson15_fleet.game_day import run_game_day
 from kvcore.lab.checks.answers import wrong_answers
 from kvcore.lab.checks.exercise import grade
+from kvcourse.exercises.lesson15_fleet import c_rollout, d_game_day
+from kvcourse.exercises.lesson15_fleet.d_game_day import COMPONENT_EXERCISES, components_with_watch
+from kvcourse.exercises.lesson15_fleet.game_day import run_game_day
 from tests.support.grading import TIMEOUT_FACTOR
 
 SILENT_ZONE_SEED = 4

@@ -4,13 +4,13 @@ from collections import Counter
 
 import pytest
 
-from course.exercises.lesson12_testing.builds import CHANGES, assign_changes, find_build
-from course.exercises.lesson12_testing.experiments import show_changes, split_by_get
-from course.exercises.lesson12_testing.fault_runs import run_with_faults
-from course.exercises.lesson12_testing.registers import is_linearizable
 from kvcore.lab import progress_file
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import grade
+from kvcourse.exercises.lesson12_testing.builds import CHANGES, assign_changes, find_build
+from kvcourse.exercises.lesson12_testing.experiments import show_changes, split_by_get
+from kvcourse.exercises.lesson12_testing.fault_runs import run_with_faults
+from kvcourse.exercises.lesson12_testing.registers import is_linearizable
 from tests.support.seeds import seeds
 
 FAULTS = (None, "outage")  # what the lesson tells learners to try

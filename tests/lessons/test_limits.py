@@ -8,16 +8,16 @@ import nats
 import pytest
 from nats.js.errors import APIError, KeyNotFoundError
 
-from course.exercises.lesson11_limits import a_full_stream, b_discard_policy, c_live_settings
-from course.exercises.lesson11_limits.limit_model import (
+from kvcore.cluster import run_isolated
+from kvcore.lab.checks.answers import right_answers
+from kvcourse.exercises.lesson11_limits import a_full_stream, b_discard_policy, c_live_settings
+from kvcourse.exercises.lesson11_limits.limit_model import (
     CORRECT_MODEL,
     MISCONCEPTIONS,
     Stored,
     predict_outcome,
     size_of,
 )
-from kvcore.cluster import run_isolated
-from kvcore.lab.checks.answers import right_answers
 from tests.support.require import require
 from tests.support.servers import running
 from tests.support.wait import HANG_S

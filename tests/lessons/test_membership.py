@@ -4,9 +4,13 @@ import asyncio
 
 import pytest
 
-from course.exercises.lesson14_membership.b_safe_sequences import end_states_by_counting
-from course.exercises.lesson14_membership.experiments import BUCKET, create_orders, open_containers
 from kvcore.cluster import run_isolated
+from kvcourse.exercises.lesson14_membership.b_safe_sequences import end_states_by_counting
+from kvcourse.exercises.lesson14_membership.experiments import (
+    BUCKET,
+    create_orders,
+    open_containers,
+)
 
 pytestmark = pytest.mark.slow
 

@@ -17,7 +17,6 @@ from nats.errors import NoRespondersError
 from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.errors import APIError, BucketNotFoundError, NoKeysError, NoStreamResponseError
 
-from course.exercises.lesson07_reads.on_nats import count_puts_until_stale, read_from_deposed_leader
 from kvcore.cluster import Cluster, run_isolated
 from kvcore.cluster.programs import free_ports
 from kvcore.cluster.remote import run_and_close
@@ -26,6 +25,10 @@ from kvcore.lab.nats_comparison import (
     NATS_VERSION,
     expectations,
     expected,
+)
+from kvcourse.exercises.lesson07_reads.on_nats import (
+    count_puts_until_stale,
+    read_from_deposed_leader,
 )
 from tests.support.require import require
 from tests.support.wait import HANG_S

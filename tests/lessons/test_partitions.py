@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from course.exercises.lesson06_partitions import scenarios
-from course.exercises.lesson06_partitions.a_write_outcomes import run_six_writes
-from course.exercises.lesson06_partitions.scenarios import BUCKET, PartitionScenario
 from kvcore.lab import group_logs
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.raft.rules import PAPER
+from kvcourse.exercises.lesson06_partitions import scenarios
+from kvcourse.exercises.lesson06_partitions.a_write_outcomes import run_six_writes
+from kvcourse.exercises.lesson06_partitions.scenarios import BUCKET, PartitionScenario
 
 pytestmark = pytest.mark.slow
 

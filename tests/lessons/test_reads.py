@@ -5,8 +5,12 @@ from random import Random
 
 import pytest
 
-from course.exercises.lesson07_reads.b_consistency_models import HISTORIES
-from course.exercises.lesson07_reads.deposed_leader import (
+from kvcore.cluster import run_isolated
+from kvcore.raft.rules import PAPER
+from kvcore.sim.faults.operations import History
+from kvcore.verify.linearizability import check_linearizability
+from kvcourse.exercises.lesson07_reads.b_consistency_models import HISTORIES
+from kvcourse.exercises.lesson07_reads.deposed_leader import (
     BUCKET,
     KEY,
     NEW,
@@ -15,17 +19,13 @@ from course.exercises.lesson07_reads.deposed_leader import (
     serve_unconfirmed,
     try_rule,
 )
-from course.exercises.lesson07_reads.histories import (
+from kvcourse.exercises.lesson07_reads.histories import (
     PriceCall,
     classify_history,
     history_diagram,
     linearize,
 )
-from course.exercises.lesson07_reads.on_nats import count_puts_until_stale
-from kvcore.cluster import run_isolated
-from kvcore.raft.rules import PAPER
-from kvcore.sim.faults.operations import History
-from kvcore.verify.linearizability import check_linearizability
+from kvcourse.exercises.lesson07_reads.on_nats import count_puts_until_stale
 
 each_seed = pytest.mark.parametrize("seed", [1, 2, 3])
 

@@ -8,16 +8,16 @@ from random import Random
 import nats
 import pytest
 
-from course.exercises.lesson10_storage import (
+from kvcore.lab.checks.answers import right_answers
+from kvcore.sim.hosts.disk import SimulatedDisk
+from kvcore.verify.model_checker import Bounds
+from kvcourse.exercises.lesson10_storage import (
     a_lost_writes,
     b_fsync_order,
     c_log_recovery,
     d_storage_settings,
     fault_cases,
 )
-from kvcore.lab.checks.answers import right_answers
-from kvcore.sim.hosts.disk import SimulatedDisk
-from kvcore.verify.model_checker import Bounds
 from tests.support.require import require
 from tests.support.servers import command, running
 from tests.support.wait import HANG_S

@@ -13,7 +13,16 @@ from kvcore.lessons import COURSE
 from tests.support.kernel import Kernel
 
 FIRST_LESSON = "00_start_here.ipynb"
-SHADOWED_MODULES = ("random", "json", "pathlib", "signal", "course", "nats", "kvcore", "ipykernel")
+SHADOWED_MODULES = (
+    "random",
+    "json",
+    "pathlib",
+    "signal",
+    "kvcourse",
+    "nats",
+    "kvcore",
+    "ipykernel",
+)
 
 
 @pytest.fixture

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import tarfile
 import venv
@@ -19,8 +20,8 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 CORRECT_ANSWER = """
-import json, sys, course, kvcore
-assert course.__file__.startswith(sys.prefix) and kvcore.__file__.startswith(sys.prefix)
+import json, sys, kvcore, kvcourse
+assert kvcourse.__file__.startswith(sys.prefix) and kvcore.__file__.startswith(sys.prefix)
 
 async def ask(nc):
     reply = json.loads((await nc.request("$SYS.REQ.SERVER.PING", b"")).data)
@@ -71,15 +72,23 @@ def test_the_sdist_has_only_the_package_and_the_course(installed):
         names = {Path(each).parts[1] for each in archive.getnames()}
     assert names == {
         *("CHANGELOG.md", "LICENSE", "PKG-INFO", "docs", "kvcore", "pyproject.toml", ".gitignore"),
-        "course",
+        *("course", "scripts"),
     }
 
 
 def test_wheel_is_pure_python_and_has_every_file_of_the_course(installed):
     (wheel,) = installed[1].parent.glob("kvcore-*-py3-none-any.whl")
     tracked = run("git", "ls-files", "kvcore", "course", cwd=ROOT).splitlines()
+    in_package = (name.replace("course/kvcourse/", "kvcourse/") for name in tracked)
+    wanted = {re.sub("^course/", "kvcourse/notebooks/", name) for name in in_package}
     with zipfile.ZipFile(wheel) as archive:
-        assert set(tracked) <= set(archive.namelist())
+        assert wanted <= set(archive.namelist())
+
+
+def test_wheel_leaves_an_applications_course_folder_alone(installed, tmp_path):
+    (tmp_path / "course").mkdir()
+    (tmp_path / "course" / "models.py").write_text("print('mine')")
+    assert run(installed[0] / "python", "-c", "import course.models", cwd=tmp_path) == "mine\n"
 
 
 def test_lab_without_the_course_extra_names_the_extra(installed, tmp_path):

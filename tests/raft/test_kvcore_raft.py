@@ -8,12 +8,12 @@ from random import Random
 
 import pytest
 
-from course.examples.small_raft import SmallRaft
 from kvcore.raft.custom import CustomRaft
 from kvcore.raft.entry import Members
 from kvcore.raft.kvcore_raft import KvcoreRaft
 from kvcore.raft.state import bootstrap_state
 from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.small_raft import SmallRaft
 
 
 @pytest.mark.parametrize("mine", [KvcoreRaft, SmallRaft])

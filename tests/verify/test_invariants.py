@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from course.exercises.lesson05_commit.a_commit_rule import figure_8
 from kvcore.raft.entry import Entry, EntryKind, HardState, Members
 from kvcore.raft.log import Log
 from kvcore.raft.rules import PAPER
@@ -17,6 +16,7 @@ from kvcore.verify.invariants import (
     Invariants,
     InvariantViolated,
 )
+from kvcourse.exercises.lesson05_commit.a_commit_rule import figure_8
 from tests.support.raft_fault_run import raft_fault_run
 from tests.support.wire_harness import WireHarness
 from tests.support.wrong_rules import always_truncates, commits_any_term, votes_for_all

@@ -2,8 +2,8 @@
 
 import pytest
 
-from course.examples.small_raft import SmallRaft
 from kvcore.verify.raft_harness import NotElectedError, RaftHarness
+from kvcourse.small_raft import SmallRaft
 
 pytestmark = pytest.mark.parametrize("consensus", [None, SmallRaft])
 

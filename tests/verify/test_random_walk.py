@@ -5,8 +5,6 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from course.examples.small_raft import SmallRaft
-from course.exercises.build5_raft import a_full_raft
 from kvcore.raft.kvcore_raft import KvcoreRaft
 from kvcore.raft.rules import Rules
 from kvcore.raft.state import joining_state
@@ -14,6 +12,8 @@ from kvcore.verify import raft_harness
 from kvcore.verify.invariants import LEADER_COMPLETENESS
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.verify.random_walk import random_walk
+from kvcourse.exercises.build5_raft import a_full_raft
+from kvcourse.small_raft import SmallRaft
 
 
 def find_failure(count, names="abc", *, first=0, wipes=False, **options):

@@ -6,9 +6,6 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
-from course.exercises.lesson01_put_get.bytes_view import bytes_view
-from course.exercises.lesson01_put_get.lanes import Lane, three_lanes
-from course.exercises.lesson11_limits.flowchart import Decision, decision_flow
 from kvcore.verify.linearizability import check_linearizability
 from kvcore.viz import (
     LogEntry,
@@ -27,6 +24,9 @@ from kvcore.viz.counterexample import counterexample
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import Run, at_most, fleet_view
 from kvcore.viz.watchviews import WatchView, watch_views
+from kvcourse.exercises.lesson01_put_get.bytes_view import bytes_view
+from kvcourse.exercises.lesson01_put_get.lanes import Lane, three_lanes
+from kvcourse.exercises.lesson11_limits.flowchart import Decision, decision_flow
 from tests.support.histories import parse_history
 
 SVG = "{http://www.w3.org/2000/svg}"

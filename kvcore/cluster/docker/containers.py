@@ -26,7 +26,7 @@ from typing import Any
 
 from kvcore.cluster import replicas
 from kvcore.cluster.base import ServerCard, complete_partition
-from kvcore.cluster.docker import engine as docker_engine
+from kvcore.cluster.docker import engine
 from kvcore.cluster.docker import images
 from kvcore.cluster.local.process_group import START_SECONDS
 from kvcore.cluster.programs import free_ports, request
@@ -50,7 +50,7 @@ class DockerCluster(RealCluster):
     ) -> None:
         if servers < 1:
             raise ValueError("a cluster needs at least one server")
-        self._engine = docker_engine.connect()
+        self._engine = engine.connect()
         self._image = images.ensure_image(self._engine, image)
         self._kind = "nats" if image == "nats" else "kvcore"
         self.name = f"kvcore-{secrets.token_hex(4)}"
@@ -58,7 +58,7 @@ class DockerCluster(RealCluster):
         self._size = servers  # at bootstrap
         self._secret = secrets.token_hex(32).encode()
         self._closed = False
-        self._reaper = docker_engine.Reaper(self.name)
+        self._reaper = engine.Reaper(self.name)
         super().__init__(**options)
         atexit.register(self.close)
         try:
@@ -100,7 +100,7 @@ class DockerCluster(RealCluster):
             driver="bridge",
             internal=internal,
             options={} if internal else {"com.docker.network.bridge.enable_icc": "false"},
-            labels=docker_engine.build_labels(self.name),
+            labels=engine.build_labels(self.name),
         )
 
     def _start(self, servers: int) -> None:
@@ -142,7 +142,7 @@ class DockerCluster(RealCluster):
             [*argv, *self._flags],
             name=f"{self.name}-{name}",
             hostname=name,
-            labels=docker_engine.build_labels(self.name),
+            labels=engine.build_labels(self.name),
             network=self._networks["clients"].name,
             ports={"4222/tcp": ("127.0.0.1", port)},
             dns=["127.0.0.1"],  # keep lookups of a stopped server's alias local
@@ -299,7 +299,7 @@ class DockerCluster(RealCluster):
         if not self._closed:
             self._closed = True
             super().close()
-            docker_engine.remove(self._engine, self.name)
+            engine.remove(self._engine, self.name)
             self._reaper.end()
             self._engine.close()
             atexit.unregister(self.close)

@@ -2,7 +2,7 @@
 
 Checks live outside the notebooks so that they don't give answers away. Each one tests the behavior
 of the learner's code in separate clusters. For example, in
-`course/exercises/lesson02_streams/a_get_and_keys.py`:
+`course/kvcourse/exercises/lesson02_streams/a_get_and_keys.py`:
 
     @exercise(
         "02a", names=("kv_get", "kv_keys"), seeds=8,

@@ -1,4 +1,4 @@
-"""Find the modules of `course/exercises/` by the prefixes of their names.
+"""Find the modules of `course/kvcourse/exercises/` by the prefixes of their names.
 
 Exercise "03b" is `lesson03_*/b_*.py`, and "b4a" is `build4_*/a_*.py`.
 """
@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from types import ModuleType
 
-_PACKAGE = "course.exercises"
+_PACKAGE = "kvcourse.exercises"
 _LESSON_ID = r"[b0-9][0-9]"
 
 
@@ -46,10 +46,10 @@ def _import_package() -> ModuleType:
         return importlib.import_module(_PACKAGE)
     except ModuleNotFoundError:
         # A kernel that `kvcore lab` did not start searches the notebook's folder first.
-        if file := getattr(sys.modules.get("course"), "__file__", None):
-            message = f"{file} shadows the `course` package. Rename it and restart the kernel."
+        if file := getattr(sys.modules.get("kvcourse"), "__file__", None):
+            message = f"{file} shadows the `kvcourse` package. Rename it and restart the kernel."
         else:
-            message = "The `course` package, which has the exercises, is missing. Reinstall kvcore."
+            message = "The `kvcourse` package with the exercises is missing. Reinstall kvcore."
         raise LookupError(message) from None
 
 

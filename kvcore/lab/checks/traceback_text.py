@@ -24,7 +24,7 @@ LINES_COUNT = 6
 NAMES_COUNT = 6
 VALUE_CHARACTERS = 40
 FIELDS_CHARACTERS = 80
-WITH_FIELDS = ("course.", "kvcore.", "nats.js.kv")  # modules whose dataclasses show their fields
+WITH_FIELDS = ("kvcourse.", "kvcore.", "nats.js.kv")  # modules whose dataclasses show their fields
 
 Files = dict[str, None]
 FrameLocation = tuple[FrameType, int]  # a frame and its line number

@@ -19,7 +19,7 @@ _LIBRARY_PATHS = (
     str(Path(os.__file__).parent),  # not sysconfig's: in a browser this is a zip file
     sysconfig.get_path("purelib").replace("//", "/"),  # starts with "//" in a browser
     str(_ROOT / "kvcore"),
-    str(_ROOT / "course" / "exercises"),
+    str(_ROOT / "course" / "kvcourse" / "exercises"),
     "<frozen",
     "<string>",
 )

@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from course.exercises.lesson05_commit.a_commit_rule import figure_8
 from kvcore import limits
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log
@@ -11,6 +10,7 @@ from kvcore.raft.messages import AppendEntries, AppendReply
 from kvcore.raft.progress import Mode
 from kvcore.raft.rules import advance_commit, append_entries, may_serve_read
 from kvcore.raft.state import NotLeader, Role
+from kvcourse.exercises.lesson05_commit.a_commit_rule import figure_8
 from tests.support.wire_harness import WireHarness
 
 

@@ -1,0 +1,1 @@
+"""The exercises of the kvcore course. In the wheel, this package also holds the notebooks."""

@@ -1,0 +1,333 @@
+"""Exercise b1b: add compare-and-set to the store."""
+
+from collections.abc import Callable, Iterable
+from random import Random
+from typing import Any
+
+from nats.js.errors import APIError
+
+from kvcore.custom_code import from_numpy
+from kvcore.jetstream.stream.custom import WrongRevision
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcourse.exercises.build1_store.a_put_and_get import defer_contents
+
+STEPS = 40
+LARGE_REVISION = 300
+
+
+@exercise(
+    "b1b",
+    names=("Store",),
+    seeds=8,
+    hints=(
+        "The writer passes the revision of this key that it last read. When is its put still safe?",
+        "Look up the key's last revision, 0 if it was never put. If `expected` is neither None nor that, raise WrongRevision with the last one, before anything is stored.",
+        "found = self.get(key); last = found[0] if found else 0; if expected not in (None, last): raise WrongRevision(last). Then as before.",
+    ),
+    wrong={
+        "ignores_expected": "The key had changed, but this put succeeded: a lost update. Which argument holds the revision that the writer read?",
+        "compares_bucket_revision": "Does `expected` refer to the bucket's latest revision, or to this key's?",
+        "treats_zero_as_none": "`expected=0` is a condition: the key must never have been written. How does Python's `if` treat 0?",
+        "stores_before_checking": "The put was rejected, but it changed the store. Do you check the condition before you write?",
+        "wrong_exception_type": "Raise WrongRevision. The server recognizes only that exception, and converts it to the client's error.",
+        "returns_exception": "Nothing was stored, but no error was raised. Raise WrongRevision instead of returning it.",
+        "rejection_uses_revision": "A rejected put consumed a revision. Only successful puts are replayed after a restart, so the revisions would change.",
+        "wrong_revision_in_error": "The exception must tell the writer the key's latest revision. Which one does yours carry?",
+        "treats_none_as_condition": "With `expected=None`, the put is unconditional and must always succeed.",
+        "accepts_larger_revision": "The expected revision must match exactly. It can be too high, for example after a restore from backup.",
+        "delete_resets_revision": "A delete writes a tombstone with its own revision. The next writer must expect that revision, not 0.",
+        "compares_by_identity": "`is` compares identity, and Python caches only small integers. Which operator compares values?",
+        "breaks_plain_put": "A valid put went wrong. Everything from step 1 must still work.",
+    },
+    compare="One keeps the latest entry of each key. The other keeps the whole log, with an index so that it never has to search.",
+)
+def check(store: Callable[[], Any], seeds: Iterable[int]) -> Verdict:
+    """Run random puts with correct, incorrect and absent expected revisions."""
+    for seed in seeds:
+        verdict = _compare_with_model(
+            store(), store(), Random(f"b1b/{seed}"), seed
+        ) or _check_large_revision(store(), seed)
+        if verdict is not None:
+            return verdict
+    return passed(f"{STEPS} puts on each of 8 buckets, with and without conditions")
+
+
+def _compare_with_model(store: Any, replayed: Any, rng: Random, seed: int) -> Verdict | None:
+    """Check `store`, and replay its successful puts on `replayed`, as a restart would."""
+    lines = ["store = Store()"]
+    last: dict[str, tuple[int, bytes | None]] = {}
+    highest = 0
+    for _ in range(STEPS):
+        key, value = rng.choice("abc"), rng.choice([b"red", b"blue", b"", None])
+        latest = last.get(key, (0, None))[0]
+        expected = rng.choice([None, latest, latest, 0, highest, max(0, latest - 1), highest + 1])
+        call = f"put({key!r}, {value!r}, {expected})"
+        rejection: Exception | None = None
+        actual: object = None
+        try:
+            actual = from_numpy(store.put(key, value, expected))
+        except (WrongRevision, APIError, ValueError, AssertionError, RuntimeError) as error:
+            rejection = error
+        outcome = f"raised {rejection!r}" if rejection else f"returned {short_repr(actual)}"
+        lines.append(f"store.{call}  {outcome}")
+        should_succeed = expected is None or expected == latest
+        before = f"the last revision of {key!r} was {latest}"
+        hint = ""
+        if should_succeed:
+            required = f"stored: {before}" if expected is not None else "stored: no condition"
+            if rejection is not None:
+                hint = _diagnose_rejection(expected, last.get(key))
+            elif type(actual) is not int or actual <= highest:
+                required, hint = f"a revision above {highest}", "breaks_plain_put"
+            elif actual != (replayed_revision := _put_unconditionally(replayed, key, value)):
+                required = (
+                    f"{replayed_revision}, as in a store that replays only the successful puts"
+                )
+                hint = (
+                    "rejection_uses_revision"
+                    if type(replayed_revision) is int
+                    else "treats_none_as_condition"
+                )
+            else:
+                highest, last[key] = actual, (actual, value)
+        else:
+            required = f"raises WrongRevision({latest}): {before}"
+            if rejection is None and isinstance(actual, Exception | None):
+                hint = "returns_exception"
+            elif rejection is None:
+                hint = _diagnose_acceptance(expected or 0, latest, highest, last.get(key))
+            elif not isinstance(rejection, WrongRevision):
+                hint = "wrong_exception_type"
+            elif rejection.last != latest:
+                hint = "wrong_revision_in_error"
+        if hint:
+            return not_yet(
+                f"{call} {outcome}",
+                required,
+                seed=seed,
+                hint=hint,
+                trace=lines,
+                diagram=defer_contents(last),
+            )
+        if (stored := store.get(key)) != last.get(key):
+            hint = "breaks_plain_put" if should_succeed else "stores_before_checking"
+            observed = f"after {call}, which {outcome}, get({key!r}) returns {short_repr(stored)}"
+            required = short_repr(last.get(key))
+            return not_yet(
+                observed, required, seed=seed, hint=hint, trace=lines, diagram=defer_contents(last)
+            )
+    return None
+
+
+def _check_large_revision(store: Any, seed: int) -> Verdict | None:
+    """Detect `is` comparisons with a revision beyond Python's small-integer cache."""
+    for _ in range(LARGE_REVISION):
+        revision = store.put("a", b"red", None)
+    try:
+        store.put("a", b"blue", int(str(revision)))
+    except WrongRevision:
+        call = f"after {LARGE_REVISION} puts of 'a', put('a', b'blue', {revision})"
+        required = f"stored: the last revision of 'a' is {revision}"
+        return not_yet(f"{call} is rejected", required, seed=seed, hint="compares_by_identity")
+    return None
+
+
+def _put_unconditionally(store: Any, key: str, value: bytes | None) -> object:
+    """Return the new revision, or the WrongRevision that the put raised."""
+    try:
+        return from_numpy(store.put(key, value, None))
+    except WrongRevision as error:
+        return error
+
+
+def _diagnose_rejection(expected: int | None, last: tuple[int, bytes | None] | None) -> str:
+    if expected is None:
+        return "treats_none_as_condition"
+    return (
+        "delete_resets_revision"
+        if last is not None and last[1] is None
+        else "compares_bucket_revision"
+    )
+
+
+def _diagnose_acceptance(
+    expected: int, latest: int, highest: int, last: tuple[int, bytes | None] | None
+) -> str:
+    if expected == 0:
+        return (
+            "delete_resets_revision"
+            if last is not None and last[1] is None
+            else "treats_zero_as_none"
+        )
+    if expected == highest:
+        return "compares_bucket_revision"
+    return "accepts_larger_revision" if expected > latest else "ignores_expected"
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+class StoreLatestEntries:
+    """A store that keeps a revision counter and the latest entry of each key."""
+
+    def __init__(self):
+        self.count = 0
+        self.last = {}
+
+    def put(self, key, value, expected):
+        revision, _ = self.last.get(key, (0, None))
+        if expected is not None and expected != revision:
+            raise WrongRevision(revision)
+        self.count += 1
+        self.last[key] = self.count, value
+        return self.count
+
+    def get(self, key):
+        return self.last.get(key)
+
+
+@solution
+class StoreLogAndAnIndex:
+    """The whole log, with an index of each key's latest revision."""
+
+    def __init__(self):
+        self.log = []
+        self.revisions = {}
+
+    def put(self, key, value, expected):
+        last = self.revisions.get(key, 0)
+        if expected not in (None, last):
+            raise WrongRevision(last)
+        self.log.append(value)
+        self.revisions[key] = len(self.log)
+        return len(self.log)
+
+    def get(self, key):
+        revision = self.revisions.get(key)
+        return None if revision is None else (revision, self.log[revision - 1])
+
+
+# Wrong answers, which test the check.
+
+
+class _Base(StoreLatestEntries):
+    """A store whose condition is defined by `rejects`."""
+
+    def rejects(self, key, expected):
+        return False
+
+    def put(self, key, value, expected):
+        last = self.last.get(key, (0, None))[0]
+        if self.rejects(key, expected):
+            raise WrongRevision(last)
+        return super().put(key, value, None)
+
+
+@wrong_answer(hint="ignores_expected")
+class StoreIgnoresExpected(_Base):
+    pass
+
+
+@wrong_answer(hint="compares_bucket_revision")
+class StoreComparesBucketRevision(_Base):
+    def rejects(self, key, expected):
+        return expected not in (None, self.count)
+
+
+@wrong_answer(hint="treats_zero_as_none")
+class StoreIgnoresExpectedZero(_Base):
+    def rejects(self, key, expected):
+        return bool(expected) and expected != self.last.get(key, (0, None))[0]
+
+
+@wrong_answer(hint="stores_before_checking")
+class StoreWritesBeforeCheck(StoreLatestEntries):
+    def put(self, key, value, expected):
+        last = self.last.get(key, (0, None))[0]
+        revision = super().put(key, value, None)
+        if expected not in (None, last):
+            raise WrongRevision(last)
+        return revision
+
+
+@wrong_answer(hint="wrong_exception_type")
+class StoreRaisesWrongException(StoreLatestEntries):
+    def put(self, key, value, expected):
+        try:
+            return super().put(key, value, expected)
+        except WrongRevision as error:
+            raise ValueError("wrong revision") from error
+
+
+@wrong_answer(hint="wrong_exception_type")
+class StoreRaisesClientError(StoreLatestEntries):
+    def put(self, key, value, expected):
+        from nats.js.errors import KeyWrongLastSequenceError
+
+        if expected not in (None, self.last.get(key, (0, None))[0]):
+            raise KeyWrongLastSequenceError
+        return super().put(key, value, expected)
+
+
+@wrong_answer(hint="returns_exception")
+class StoreReturnsTheError(StoreLatestEntries):
+    def put(self, key, value, expected):
+        last = self.last.get(key, (0, None))[0]
+        if expected not in (None, last):
+            return WrongRevision(last)
+        return super().put(key, value, expected)
+
+
+@wrong_answer(hint="rejection_uses_revision")
+class StoreIncrementsBeforeCheck(StoreLatestEntries):
+    def put(self, key, value, expected):
+        self.count += 1
+        last = self.last.get(key, (0, None))[0]
+        if expected not in (None, last):
+            raise WrongRevision(last)
+        self.last[key] = self.count, value
+        return self.count
+
+
+@wrong_answer(hint="wrong_revision_in_error")
+class StoreReportsExpectedAsLastRevision(StoreLatestEntries):
+    def put(self, key, value, expected):
+        try:
+            return super().put(key, value, expected)
+        except WrongRevision as error:
+            raise WrongRevision(expected) from error
+
+
+@wrong_answer(hint="treats_none_as_condition")
+class StoreRejectsUnconditionalPut(_Base):
+    def rejects(self, key, expected):
+        return expected != self.last.get(key, (0, None))[0]
+
+
+@wrong_answer(hint="compares_by_identity")
+class StoreComparesWithIs(_Base):
+    def rejects(self, key, expected):
+        return expected is not None and expected is not self.last.get(key, (0, None))[0]
+
+
+@wrong_answer(hint="accepts_larger_revision")
+class StoreRejectsOnlyOlder(_Base):
+    def rejects(self, key, expected):
+        return expected is not None and expected < self.last.get(key, (0, None))[0]
+
+
+@wrong_answer(hint="delete_resets_revision")
+class StoreDeleteResetsRevision(_Base):
+    def rejects(self, key, expected):
+        revision, value = self.last.get(key, (0, None))
+        return expected not in (None, revision if value is not None else 0)
+
+
+@wrong_answer(hint="breaks_plain_put")
+class StoreReturnsWrongRevision(StoreLogAndAnIndex):
+    def put(self, key, value, expected):
+        super().put(key, value, expected)
+        return self.revisions[key] - len(self.revisions)

@@ -1,0 +1,247 @@
+"""Exercise b2a: a write-ahead log that replays its records after a restart."""
+
+from collections.abc import Callable, Iterable
+from random import Random
+from typing import Any
+
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcourse.exercises.build2_log.machine import Machine, describe_difference
+from kvcourse.exercises.build3_replication.run_schedule import ScheduleFailedError
+
+LONG_BYTES = 70_000
+EDGE_RECORDS = (b"a", b"a\0", b"\0", bytes(16), b" a\n", b"\xff" * LONG_BYTES)
+FINAL_RECORD_HINT = "A record can have any length and end in any byte, even zero. Do you strip bytes from the file, or stop before its end?"
+
+
+@exercise(
+    "b2a",
+    names=("Log",),
+    seeds=8,
+    hints=(
+        "A file is just a sequence of bytes. After a restart, how can you tell where one record ends and the next begins?",
+        "Prefix each record with a fixed-size length. records() reads a length, then that many bytes, until the end of the file.",
+        "append: file.write(len(record).to_bytes(4) + record). records: at = 0; while at < len(data): size = int.from_bytes(data[at:at+4]); the record is data[at+4:at+4+size]; at += 4 + size.",
+    ),
+    wrong={
+        "uses_separator": "A record can contain any byte, including your separator.",
+        "wrong_record_bounds": "A record came back altered. At which offsets does it start and end?",
+        "records_not_returned": "records() must return a list of the records, or yield them.",
+        "length_field_too_short": "A record may be long. How many bytes does a length of 70,000 need?",
+        "reads_from_memory": "A restart creates a new object, and only the file survives. Where does records() read from?",
+        "merges_records": "Several records were merged into one. What marks the end of the first?",
+        "duplicates_records": "A record came back more often than it was appended. What does your code write when it starts?",
+        "returns_text": "Records are bytes. Return them without decoding.",
+        "loses_final_record": FINAL_RECORD_HINT,
+    },
+    compare="One slices the data at offsets. The other reads it as a stream, which tracks the offset itself.",
+)
+def check(log: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
+    """Append records and restart, without power cuts."""
+    for seed in seeds:
+        try:
+            verdict = _check_restarts(log, seed) or check_final_records(log, EDGE_RECORDS, seed)
+        except ScheduleFailedError as error:
+            return not_yet(error.observed, error.required, seed=seed, hint=error.hint)
+        if verdict is not None:
+            return verdict
+    return passed("3 restarts of each of 8 logs; the longest record had 70,000 bytes")
+
+
+def _check_restarts(factory: Callable[..., Any], seed: int) -> Verdict | None:
+    rng = Random(f"b2a/{seed}")
+    machine = Machine(factory, f"b2a/{seed}")
+    appended: list[bytes] = []
+    for batch in (["red", "blue"], ["a\nb", "a\0b", "a,b"], ["x" * 300, "y" * LONG_BYTES]):
+        for text in rng.sample(batch, len(batch)):
+            appended.append(text.encode() + rng.randbytes(2))
+            machine.append(appended[-1])
+        machine.sync()
+        machine.start()
+        if (records := machine.recovered) != appended:
+            return not_yet(
+                f"after {len(appended)} records and a restart, records() {describe_difference(records, [*appended])}",
+                f"the {len(appended)} records that were appended, in order",
+                seed=seed,
+                hint=_diagnose(records, appended),
+                trace=machine.lines,
+                diagram=machine.draw,
+            )
+    return None
+
+
+def check_final_records(
+    factory: Callable[..., Any], records: Iterable[bytes], seed: int
+) -> Verdict | None:
+    """Check that each record survives a restart when it is the last one in the file."""
+    for record in records:
+        machine = Machine(factory, "final record")
+        machine.append(record)
+        machine.sync()
+        machine.start()
+        if machine.recovered != [record]:
+            return not_yet(
+                f"after a sync and a restart, records() {describe_difference(machine.recovered, [record])}",
+                "the synced record, unchanged",
+                seed=seed,
+                hint="loses_final_record",
+                trace=machine.lines,
+            )
+    return None
+
+
+def _diagnose(records: list[object], appended: list[bytes]) -> str:
+    if any(not isinstance(record, bytes) for record in records):
+        return "returns_text"
+    chunks = [bytes(record) for record in records if isinstance(record, bytes)]
+    if len(chunks) == 1 and b"".join(appended).startswith(chunks[0][:4]):
+        return "merges_records"
+    if len(chunks) > len(appended) and chunks[: len(appended)] == appended:
+        return "duplicates_records"
+    if not chunks or chunks == appended[-len(chunks) :]:
+        return "reads_from_memory"
+    if len(appended[-1]) >= 300 or len(appended[-2]) >= 300:
+        return "length_field_too_short"
+    return "wrong_record_bounds" if len(chunks) == len(appended) else "uses_separator"
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+class LogLengthPrefix:
+    """Prefix each record with a four-byte length."""
+
+    def __init__(self, file):
+        self.file = file
+
+    def records(self):
+        data, offset, records = self.file.read(), 0, []
+        while offset < len(data):
+            end = offset + 4 + int.from_bytes(data[offset : offset + 4])
+            records.append(data[offset + 4 : end])
+            offset = end
+        return records
+
+    def append(self, record):
+        self.file.write(len(record).to_bytes(4) + record)
+
+    def sync(self):
+        self.file.sync()
+
+
+@solution
+class LogReadAsAFile:
+    """Read length-prefixed records from a BytesIO."""
+
+    def __init__(self, file):
+        self.file = file
+
+    def records(self):
+        from io import BytesIO
+
+        data = BytesIO(self.file.read())
+        while size := int.from_bytes(data.read(4)):
+            yield data.read(size)
+
+    def append(self, record):
+        self.file.write(len(record).to_bytes(4))
+        self.file.write(record)
+
+    def sync(self):
+        self.file.sync()
+
+
+# Wrong answers, which test the check.
+
+
+@wrong_answer(hint="uses_separator")
+class LogNewlineSeparated(LogLengthPrefix):
+    def records(self):
+        return self.file.read().split(b"\n")[:-1]
+
+    def append(self, record):
+        self.file.write(record + b"\n")
+
+
+@wrong_answer(hint="length_field_too_short")
+class LogOneByteLengthPrefix(LogLengthPrefix):
+    def records(self):
+        data, offset, records = self.file.read(), 0, []
+        while offset < len(data):
+            records.append(data[offset + 1 : offset + 1 + data[offset]])
+            offset += 1 + data[offset]
+        return records
+
+    def append(self, record):
+        self.file.write(bytes([len(record) % 256]) + record)
+
+
+@wrong_answer(hint="length_field_too_short")
+class LogTwoByteLengthPrefix(LogLengthPrefix):
+    def records(self):
+        data, offset, records = self.file.read(), 0, []
+        while offset < len(data):
+            end = offset + 2 + int.from_bytes(data[offset : offset + 2])
+            records.append(data[offset + 2 : end])
+            offset = end
+        return records
+
+    def append(self, record):
+        self.file.write((len(record) % 65536).to_bytes(2) + record)
+
+
+@wrong_answer(hint="reads_from_memory")
+class LogReadsFromMemory(LogLengthPrefix):
+    def __init__(self, file):
+        self.file, self.all = file, []
+
+    def records(self):
+        return self.all
+
+    def append(self, record):
+        self.all.append(record)
+        super().append(record)
+
+
+@wrong_answer(hint="merges_records")
+class LogOmitsLengthPrefix(LogLengthPrefix):
+    def records(self):
+        return [self.file.read()] if self.file.read() else []
+
+    def append(self, record):
+        self.file.write(record)
+
+
+@wrong_answer(hint="duplicates_records")
+class LogDuplicatesRecordsAtStartup(LogLengthPrefix):
+    def __init__(self, file):
+        super().__init__(file)
+        for record in super().records():
+            self.append(record)
+
+
+@wrong_answer(hint="wrong_record_bounds")
+class LogReturnsPrefixWithRecord(LogLengthPrefix):
+    def records(self):
+        return [len(record).to_bytes(4) + record for record in super().records()]
+
+
+@wrong_answer(hint="records_not_returned")
+class LogMissingReturn(LogLengthPrefix):
+    def records(self):
+        self.recovered = super().records()
+
+
+@wrong_answer(hint="returns_text")
+class LogReturnsText(LogLengthPrefix):
+    def records(self):
+        return [record.decode("latin-1") for record in super().records()]
+
+
+@wrong_answer(hint="loses_final_record")
+class LogStripsZeros(LogLengthPrefix):
+    def __init__(self, file):
+        file.truncate(len(file.read().rstrip(b"\0")))
+        super().__init__(file)

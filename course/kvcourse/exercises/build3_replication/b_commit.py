@@ -1,0 +1,283 @@
+"""Exercise b3b: the leader commits entries that a majority has, and informs its followers."""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, passed
+from kvcore.raft.custom import AppendEntries, AppendReply
+from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.exercises.build3_replication import a_append_entries
+from kvcourse.exercises.build3_replication.parts import FixedLeader
+from kvcourse.exercises.build3_replication.reference import Reference
+from kvcourse.exercises.build3_replication.run_schedule import (
+    Schedule,
+    combine_schedules,
+    expect,
+    run_schedules,
+)
+
+
+@exercise(
+    "b3b",
+    names=("Replication",),
+    seeds=3,
+    hints=(
+        "Once a put is acked, which servers can be destroyed without losing it?",
+        "on_append_reply records the follower's progress in match[follower]. Set `commit` to the highest index that a majority has, including the leader. A follower adopts the leader's commit index, up to its last matching entry.",
+        "have = sorted([len(self.log), *self.match.values()], reverse=True); self.commit = max(self.commit, have[len(have) // 2]). In on_append: self.commit = max(self.commit, min(message.commit, last)), where last is the last index that this message covers.",
+    ),
+    wrong={
+        "never_commits": "A majority has this entry, and nothing is committed: the client waits. Who sets `commit`?",
+        "commits_on_append": "The entry is committed, but only the leader has it. What happens if the leader's disk is destroyed?",
+        "commits_on_minority": "Only a minority has this entry. Does the leader count itself twice?",
+        "waits_for_all_replicas": "More than half of the servers have this entry, and one is down. Must a client wait until it is repaired?",
+        "treats_half_as_majority": "Two of four is not a majority: the other two could commit something else.",
+        "follower_never_commits": "The leader has committed an entry, and a follower has it, too. How does the follower learn that it is committed?",
+        "announces_wrong_commit": "The leader announced an uncommitted entry as committed. Which index belongs in the last field of AppendEntries?",
+        "follower_commits_early": "This follower committed an entry before the leader did. Which server knows what a majority has?",
+        "commits_beyond_log": "The leader has committed more than this follower has. How much of that can the follower know to be committed?",
+        "violates_interface": "Your class violated the interface. See the `observed` line for details.",
+        "breaks_earlier_step": "This rule is from step 1. Run the check b3a again for a specific hint.",
+    },
+    compare="One sorts the match indexes and takes the median. The other counts the replicas of each index, starting from the last.",
+)
+def check(replication: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
+    """Deliver an entry to one follower at a time, in groups of two to five."""
+    failure = run_schedules(SCHEDULES, replication, seeds)
+    return failure or passed(
+        "groups of 2, 3, 4 and 5 commit an entry exactly when a majority has it"
+    )
+
+
+def _check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    for names in ("abc", "abcde", "abcd", "ab"):
+        group = RaftHarness(names, factory, seed=seed, peers=Reference)
+        yield group
+        group.replicate("a")
+        index = group.put("a", "x=1")
+        for count, follower in enumerate(names, start=1):
+            if follower != "a":
+                group.exchange("a", follower)
+            is_committed, has_majority = index in group.committed, 2 * count > len(names)
+            observed = f"{count} of {len(names)} servers have the entry, and it is"
+            if has_majority:
+                hint = (
+                    "waits_for_all_replicas"
+                    if count < len(names) and len(names) > 2
+                    else "never_commits"
+                )
+                hint = (
+                    "never_commits"
+                    if names == "abc" and not group.consensus("a").commit > 1
+                    else hint
+                )
+                expect(is_committed, f"{observed} not committed", "committed: more than half", hint)
+            else:
+                hint = (
+                    "commits_on_append"
+                    if count == 1
+                    else "treats_half_as_majority"
+                    if 2 * count == len(names)
+                    else "commits_on_minority"
+                )
+                expect(not is_committed, f"{observed} committed", "not yet", hint)
+                announced = group.state(follower).commit
+                observed = (
+                    f"a has not committed entry {index}, and tells {follower} commit={announced}"
+                )
+                expect(
+                    announced < index, observed, f"at most {index - 1}", "announces_wrong_commit"
+                )
+
+
+def _check_follower_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    group = RaftHarness("abc", Reference, seed=seed, peers=factory)
+    yield group
+    group.replicate("a")
+    index = group.put("a", "x=1")
+    group.deliver("a", "b")
+    commit = group.consensus("b").commit
+    observed = f"b received entry {index}, which a has not committed yet; b's commit is {commit}"
+    expect(commit < index, observed, f"at most {index - 1}", "follower_commits_early")
+    group.replicate("a")
+    commit = group.state("b").commit
+    observed = f"the leader has committed entry {index}, and told b; b's commit is {commit}"
+    expect(commit == index, observed, f"{index}", "follower_never_commits")
+
+
+def _check_commit_within_log(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    group = RaftHarness("abc", Reference, seed=seed, peers=factory)
+    yield group
+    for text in ("x=1", "y=2", "z=3"):
+        group.put("a", text)
+        group.exchange("a", "c")
+    first = group.pending("a", "b")[0]
+    assert isinstance(first, AppendEntries)
+    late = AppendEntries("a", 1, first.previous_index, 1, first.entries[:1], commit=4)
+    group.inject("b", late)
+    commit = group.consensus("b").commit
+    last = first.previous_index + 1
+    has_entry = group.state("b").log.last_index == last
+    expect(has_entry, f"b does not append entry {last}", "it appends it", "violates_interface")
+    observed = f"b has the entries up to {last}, the leader says commit={late.commit}"
+    expect(
+        commit <= last, f"{observed}, and b's commit is {commit}", f"{last}", "commits_beyond_log"
+    )
+
+
+SCHEDULES: dict[Schedule, str] = {
+    _check_majority_commit: "violates_interface",
+    _check_follower_commit: "violates_interface",
+    _check_commit_within_log: "commits_beyond_log",
+    combine_schedules(a_append_entries.SCHEDULES, "breaks_earlier_step"): "breaks_earlier_step",
+}
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+class ReplicationMedianMatchIndex(FixedLeader):
+    """Commit the median match index, which a majority has reached."""
+
+    def send_entries(self, follower):
+        previous = self.next[follower] - 1
+        term = self.log[previous - 1].term
+        entries = tuple(self.log[previous:])
+        self.send(follower, AppendEntries(self.me, self.term, previous, term, entries, self.commit))
+
+    def on_append(self, message):
+        for entry in message.entries:
+            if entry.index > len(self.log):
+                self.log.append(entry)
+        last = message.previous_index + len(message.entries)
+        self.commit = max(self.commit, min(message.commit, last))
+        self.send(message.sender, AppendReply(self.me, self.term, is_success=True, index=last))
+
+    def on_append_reply(self, reply):
+        self.match[reply.sender] = reply.index
+        self.next[reply.sender] = reply.index + 1
+        matches = sorted([len(self.log), *self.match.values()], reverse=True)
+        self.commit = max(self.commit, matches[len(matches) // 2])
+
+
+@solution
+class ReplicationCountsForEachIndex(FixedLeader):
+    """Count the replicas of each index, starting from the last."""
+
+    def send_entries(self, follower):
+        before = self.log[self.next[follower] - 2]
+        new = tuple(self.log[before.index :])
+        message = AppendEntries(self.me, self.term, before.index, before.term, new, self.commit)
+        self.send(follower, message)
+
+    def on_append(self, message):
+        known = len(self.log) - message.previous_index
+        self.log.extend(message.entries[known:])
+        last = message.previous_index + len(message.entries)
+        if self.commit < message.commit:
+            self.commit = max(self.commit, min(last, message.commit))
+        self.send(message.sender, AppendReply(self.me, self.term, is_success=True, index=last))
+
+    def on_append_reply(self, reply):
+        self.match[reply.sender] = reply.index
+        self.next[reply.sender] = reply.index + 1
+        for index in range(len(self.log), self.commit, -1):
+            count = 1 + sum(match >= index for match in self.match.values())
+            if 2 * count > len(self.others) + 1:
+                self.commit = index
+                break
+
+
+# Wrong answers, which test the check.
+
+
+class _Base(ReplicationCountsForEachIndex):
+    """A leader with an overridable quorum size."""
+
+    def quorum_size(self):
+        return (len(self.others) + 1) // 2 + 1
+
+    def on_append_reply(self, reply):
+        self.match[reply.sender] = reply.index
+        self.next[reply.sender] = reply.index + 1
+        for index in range(len(self.log), self.commit, -1):
+            if 1 + sum(match >= index for match in self.match.values()) >= self.quorum_size():
+                self.commit = index
+                break
+
+
+@wrong_answer(hint="never_commits")
+class ReplicationNeverCommits(_Base):
+    def quorum_size(self):
+        return 99
+
+
+@wrong_answer(hint="commits_on_append")
+class ReplicationCommitsOnAppend(_Base):
+    def send_entries(self, follower):
+        self.commit = len(self.log)
+        super().send_entries(follower)
+
+
+@wrong_answer(hint="commits_on_minority")
+class ReplicationCountsItselfTwice(_Base):
+    def quorum_size(self):
+        return max(2, super().quorum_size() - 1)
+
+
+@wrong_answer(hint="waits_for_all_replicas")
+class ReplicationWaitsForAll(_Base):
+    def quorum_size(self):
+        return len(self.others) + 1
+
+
+@wrong_answer(hint="treats_half_as_majority")
+class ReplicationTreatsHalfAsMajority(_Base):
+    def quorum_size(self):
+        return max(2, (len(self.others) + 2) // 2)
+
+
+@wrong_answer(hint="announces_wrong_commit")
+class ReplicationAnnouncesWholeLogAsCommitted(_Base):
+    def send_entries(self, follower):
+        commit, self.commit = self.commit, len(self.log)
+        super().send_entries(follower)
+        self.commit = commit
+
+
+@wrong_answer(hint="follower_never_commits")
+class ReplicationFollowersCommitNothing(_Base):
+    def on_append(self, message):
+        commit = self.commit
+        super().on_append(message)
+        self.commit = commit
+
+
+@wrong_answer(hint="commits_beyond_log")
+class ReplicationCommitsBeyondLog(_Base):
+    def on_append(self, message):
+        super().on_append(message)
+        self.commit = message.commit
+
+
+@wrong_answer(hint="follower_commits_early")
+class ReplicationCommitsWholeLog(_Base):
+    def on_append(self, message):
+        super().on_append(message)
+        self.commit = len(self.log)
+
+
+@wrong_answer(hint="violates_interface")
+class ReplicationAnswersItself(_Base):
+    def on_append(self, message):
+        super().on_append(message)
+        self.send(self.me, AppendReply(self.me, self.term, is_success=True, index=self.commit))
+
+
+@wrong_answer(hint="breaks_earlier_step")
+class ReplicationUpdatesOnlyMatch(_Base):
+    def on_append_reply(self, reply):
+        super().on_append_reply(reply)
+        self.next[reply.sender] = 2

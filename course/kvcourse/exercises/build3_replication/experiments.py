@@ -1,0 +1,48 @@
+"""Helpers and expected prediction outcomes for build 3."""
+
+import nats.errors
+import nats.js.errors
+from nats.js.kv import KeyValue
+
+from kvcore.lab.checks.feedback import print_message
+from kvcore.lab.predictions import ExpectedOutcome
+from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.exercises.build3_replication.reference import Reference
+from kvcourse.exercises.build3_replication.run_schedule import format_logs
+
+
+class NaiveReplication(Reference):
+    """Asynchronous replication: the leader acks before any follower has the entry."""
+
+    def propose(self, command: bytes) -> int:
+        """Append the command and commit it immediately. This is the deliberate bug."""
+        index = super().propose(command)
+        self.commit = index
+        return index
+
+
+def print_trace(group: RaftHarness) -> None:
+    """Print the events since the previous call, followed by each server's log."""
+    print_message("\n".join([*group.trace, "", *format_logs(group)]))
+    group.trace.clear()
+
+
+async def put(kv: KeyValue, value: str) -> str:
+    """Put the key `price`, and return "acked", or "not acked" on an error or timeout."""
+    try:
+        await kv.put("price", value.encode())
+    except (nats.errors.Error, nats.js.errors.Error):
+        return "not acked"
+    return "acked"
+
+
+def _list_holders(group: RaftHarness) -> str:
+    holders = [name for name in group.running if group.commands(name)]
+    return " and ".join(holders) or "neither"
+
+
+OUTCOMES = {
+    "b3.fire": ExpectedOutcome("neither", _list_holders),
+    "b3.follower": ExpectedOutcome("acked"),
+    "b3.leader": ExpectedOutcome("not acked"),
+}

@@ -1,0 +1,448 @@
+"""Exercise b4b: campaign, and become leader with a majority of the votes (Raft §5.2)."""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, passed
+from kvcore.raft.custom import AppendReply, RequestVote, VoteReply
+from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.exercises.build3_replication.run_schedule import (
+    Schedule,
+    combine_schedules,
+    expect,
+    run_schedules,
+)
+from kvcourse.exercises.build4_elections import a_vote
+from kvcourse.exercises.build4_elections.a_vote import ElectionsInOneExpression
+from kvcourse.exercises.build4_elections.reference import Reference
+from kvcourse.exercises.build4_elections.replica import Replica
+from kvcourse.exercises.build4_elections.vote_mixins import CandidateKeepsLeader, VoteRules
+
+MAX_REPEATED_REQUESTS = 100  # A candidate may resend its requests before it starts a new term.
+ERROR_HINTS = {"deadline()": "timer_not_reset"}
+
+
+@exercise(
+    "b4b",
+    names=("Elections",),
+    seeds=3,
+    hints=(
+        "Your election timer has expired. In which term do you campaign, whose vote do you get first, and when have you won?",
+        "on_timeout: increment the term, vote for yourself, and request the other votes. on_vote_reply: record who granted a vote in this term, and call self.become_leader(now) once you have a majority.",
+        "on_timeout: self.become_follower(self.term + 1); self.voted_for = self.me; self.votes = {self.me}; self.reset_timer(now); send RequestVote(me, term, last index, last term) to each. on_vote_reply: if the reply is granted and of this term, add its sender; lead if 2 * len(votes) > len(others) + 1.",
+    ),
+    wrong={
+        "missing_vote_request": "The election timer expired, but a server received no RequestVote. Which servers must be asked?",
+        "term_not_incremented": "The candidate's term may already have a leader. Which term should it campaign in?",
+        "missing_self_vote": "The candidate could still vote for another server in this term. Who should get its vote?",
+        "wrong_last_entry": "Voters compare logs. Send the index of your last entry, then that entry's term.",
+        "leads_without_majority": "The server became leader without a majority. The others could elect a second leader in this term.",
+        "waits_for_all_votes": "A majority has granted its votes. If another server is down, must the group wait for it?",
+        "never_counts_votes": "Every vote was granted, but there is no leader. Where do you count votes and call self.become_leader(now)?",
+        "timer_not_reset": "After on_timeout, the deadline is not in the future. A candidate needs a timer too: call self.reset_timer(now). (Timeouts are in nanoseconds: 300 ms is 300_000_000.)",
+        "counts_duplicate_vote": "A duplicated reply was counted twice. What must you record about each vote?",
+        "counts_old_vote": "You counted a vote from an earlier term. Do you check each reply's term, and clear the count for a new election?",
+        "never_steps_down": "This leader saw a higher term and did not step down. What must become_follower(term) reset?",
+        "candidate_keeps_leader": "A new term has no leader yet. What must a candidate do with self.leader, so that it counts votes and does not send clients to the old leader?",
+        "counts_denied_vote": "This reply denies the vote. Check its is_granted field.",
+        "violates_interface": "Your class violated the interface. See the `observed` line for details.",
+        "breaks_earlier_step": "This rule is from step 1. Run the check b4a again for a specific hint.",
+    },
+    compare="One keeps a set of voters. The other records the term in which each server last granted its vote.",
+)
+def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
+    """Run elections in groups of two to five, with delayed, duplicated and missing votes."""
+    failure = run_schedules(SCHEDULES, elections, seeds, ERROR_HINTS)
+    return failure or passed("in groups of 2 to 5, a candidate wins exactly when it has a majority")
+
+
+def check_campaign(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    group = RaftHarness("abc", Reference, seed=seed, peers=factory)
+    yield group
+    group.campaign("a", "b")
+    group.put("a", "x=1")
+    group.replicate("a")
+    before = group.state("b")
+    group.drop()
+    group.time_out("b")
+    requests = [msg for msg in group.pending("b", "c") if isinstance(msg, RequestVote)]
+    required = "it asks a and c for their votes"
+    expect(
+        bool(requests), "b times out but sends c no RequestVote", required, "missing_vote_request"
+    )
+    requests_to_a = [msg for msg in group.pending("b", "a") if isinstance(msg, RequestVote)]
+    expect(bool(requests_to_a), "b asks c, and doesn't ask a", required, "missing_vote_request")
+    observed = f"b was in term {before.hard.term}, and campaigns in term {requests[0].term}"
+    expect(
+        requests[0].term == before.hard.term + 1, observed, "the next term", "term_not_incremented"
+    )
+    voted = group.state("b").hard.voted_for
+    observed = f"b campaigns, but its voted_for is {voted or 'empty'}"
+    expect(voted == "b", observed, "b votes for itself", "missing_self_vote")
+    last = before.log.last_index, before.log.last_term
+    advertised = requests[0].last_index, requests[0].last_term
+    observed = f"b says that its log ends with entry {advertised[0]} of term {advertised[1]}"
+    expect(advertised == last, observed, f"entry {last[0]} of term {last[1]}", "wrong_last_entry")
+    group.time_out("b")
+    *_, second_request = (msg for msg in group.pending("b", "c") if isinstance(msg, RequestVote))
+    observed = (
+        f"b campaigns again, and says that its last entry is of term {second_request.last_term}"
+    )
+    expect(
+        second_request.last_term == last[1],
+        observed,
+        f"of term {last[1]}, as before",
+        "wrong_last_entry",
+    )
+
+
+def check_majority_wins(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    for names in ("abc", "abcde", "abcd", "ab"):
+        group = RaftHarness(names, factory, seed=seed, peers=Reference)
+        yield group
+        group.time_out("a")
+        for votes, voter in enumerate(names, start=1):
+            if voter != "a":
+                group.deliver("a", voter)
+                group.deliver(voter, "a")
+            observed = f"a has {votes} of {len(names)} votes, its own included, and"
+            if 2 * votes > len(names):
+                leads = group.is_leader("a")
+                for late in names[votes:]:
+                    group.deliver("a", late)
+                    group.deliver(late, "a")
+                hint = "waits_for_all_votes" if group.is_leader("a") else "never_counts_votes"
+                expect(leads, f"{observed} doesn't lead", "it leads", hint)
+                break
+            expect(
+                not group.is_leader("a"), f"{observed} leads", "not yet", "leads_without_majority"
+            )
+
+
+def check_vote_counting(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    group = RaftHarness("abcde", factory, seed=seed, peers=Reference)
+    yield group
+    group.time_out("a")
+    term = group.state("a").hard.term
+    grant = VoteReply("b", term, is_granted=True)
+    group.inject("a", grant)
+    group.inject("a", grant)
+    observed = "b's vote arrived twice, and a leads with it and its own"
+    expect(
+        not group.is_leader("a"), observed, "two of five votes: not yet", "counts_duplicate_vote"
+    )
+    group.inject("a", VoteReply("c", term, is_granted=False))
+    observed = "b grants its vote, c denies its vote, and a leads"
+    expect(not group.is_leader("a"), observed, "two of five votes: not yet", "counts_denied_vote")
+    for _ in range(MAX_REPEATED_REQUESTS):
+        if group["a"].term == term and group.in_flight:
+            group.time_out("a")
+    observed = f"a's election in term {term} times out, and a is in term {group['a'].term}"
+    expect(group["a"].term == term + 1, observed, "the next term", "term_not_incremented")
+    for voter in "bc":
+        group.inject("a", VoteReply(voter, term, is_granted=True))
+    observed = f"a campaigns in term {term + 1}, and leads with votes of term {term}"
+    expect(
+        not group.is_leader("a"),
+        observed,
+        "votes from earlier terms are ignored",
+        "counts_old_vote",
+    )
+    group.inject("a", VoteReply("d", term + 1, is_granted=True))
+    observed = f"b voted for a in term {term}, d in term {term + 1}, and a leads"
+    expect(
+        not group.is_leader("a"),
+        observed,
+        "it has two votes of five in this term",
+        "counts_old_vote",
+    )
+    group.inject("a", VoteReply("e", term + 1, is_granted=True))
+    observed = f"d and e vote for a in term {term + 1}, and a does not lead"
+    expect(group.is_leader("a"), observed, "it leads: three of five votes", "never_counts_votes")
+
+
+def check_step_down(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a leader steps down on a higher term and does not reuse its old votes."""
+    group = RaftHarness("abc", factory, seed=seed, peers=Reference)
+    yield group
+    group.elect("a", "b")
+    group.replicate("a")
+    group.expire_leases()
+    log, term = group.state("a").log, group.state("a").hard.term
+    group.inject("a", RequestVote("b", term + 1, log.last_index, log.last_term))
+    if group["a"].term == term:  # A leader may ignore candidates (Raft §6), but not replies.
+        group.inject("a", AppendReply("b", term + 1, is_success=False, index=0))
+    observed = f"a leads term {term}, sees term {term + 1}, and still leads"
+    expect(not group.is_leader("a"), observed, "it steps down", "never_steps_down")
+    group.time_out("a")
+    term = group.state("a").hard.term
+    group.inject("a", VoteReply("b", term, is_granted=False))
+    observed = f"a was leader before, and leads term {term} with only its own vote"
+    expect(not group.is_leader("a"), observed, "not yet", "counts_old_vote")
+
+
+def check_candidate_restart(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a leader emerges after a candidate restarts with a vote in flight."""
+    group = RaftHarness("abc", factory, seed=seed, peers=Reference)
+    yield group
+    group.time_out("a")
+    group.deliver("a", "b")
+    group.restart("a")
+    group.deliver("b", "a")
+    group.run(3)
+    expect(
+        bool(group.leaders),
+        "no leader is elected after a candidate restarts",
+        "a leader",
+        "never_counts_votes",
+    )
+
+
+def check_candidate_forgets_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a follower forgets its leader when it campaigns."""
+    group = RaftHarness("abc", factory, seed=seed, peers=Reference)
+    yield group
+    group.elect("b", "c")
+    group.replicate("b")
+    group.crash("b")
+    group.time_out("a")
+    observed = f"a campaigns in term {group['a'].term}, and its leader is still b"
+    expect(not group["a"].leader, observed, "no leader yet in this term", "candidate_keeps_leader")
+    group.elect("a", "c")
+
+
+SCHEDULES: dict[Schedule, str] = dict.fromkeys(
+    (
+        check_campaign,
+        check_majority_wins,
+        check_vote_counting,
+        check_step_down,
+        check_candidate_forgets_leader,
+        check_candidate_restart,
+    ),
+    "violates_interface",
+)
+SCHEDULES[combine_schedules(a_vote.SCHEDULES, "breaks_earlier_step")] = "breaks_earlier_step"
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+class ElectionsSetOfVoters(ElectionsInOneExpression):
+    """Keep the set of servers that granted their vote."""
+
+    def become_follower(self, term):
+        self.term, self.voted_for, self.leader = term, "", ""
+        self.votes = set()
+
+    def on_timeout(self, now):
+        self.become_follower(self.term + 1)
+        self.voted_for = self.me
+        self.votes = {self.me}
+        self.reset_timer(now)
+        for other in self.others:
+            self.send(other, RequestVote(self.me, self.term, len(self.log), self.log[-1].term))
+
+    def on_vote_reply(self, reply, now):
+        if reply.term != self.term or not reply.is_granted or self.leader:
+            return
+        self.votes.add(reply.sender)
+        if 2 * len(self.votes) > len(self.others) + 1:
+            self.become_leader(now)
+
+
+@solution
+class ElectionsVoteTerms(Replica):
+    """Record the term in which each server granted its vote."""
+
+    def __init__(self, start):
+        self.vote_terms = {}  # server -> term
+        super().__init__(start)
+
+    def election_timeout(self):
+        return self.rng.randint(300, 600) * 1_000_000
+
+    def become_follower(self, term):
+        self.term, self.voted_for, self.leader = term, "", ""
+
+    def on_timeout(self, now):
+        self.become_follower(self.term + 1)
+        self.voted_for = self.me
+        self.vote_terms = {self.me: self.term}
+        last = self.log[-1]
+        for other in self.others:
+            self.send(other, RequestVote(self.me, self.term, last.index, last.term))
+        self.reset_timer(now)
+
+    def on_request_vote(self, request, now):
+        is_granted = False
+        if request.term == self.term and self.voted_for in ("", request.sender):
+            last = self.log[-1]
+            is_granted = (request.last_term, request.last_index) >= (last.term, last.index)
+        if is_granted:
+            self.voted_for = request.sender
+            self.reset_timer(now)
+        self.send(request.sender, VoteReply(self.me, self.term, is_granted))
+
+    def on_vote_reply(self, reply, now):
+        if self.voted_for != self.me or self.leader == self.me:
+            return
+        if reply.is_granted:
+            self.vote_terms[reply.sender] = reply.term
+        count = list(self.vote_terms.values()).count(self.term)
+        if count > (len(self.others) + 1) // 2:
+            self.become_leader(now)
+
+
+# Wrong answers, which test the check.
+
+
+class _Base(VoteRules, ElectionsSetOfVoters):
+    """The correct behavior, which each wrong answer partly overrides."""
+
+    def list_recipients(self):
+        return self.others
+
+    def build_request(self):
+        return RequestVote(self.me, self.term, len(self.log), self.log[-1].term)
+
+    def on_timeout(self, now):
+        self.become_follower(self.term + 1)
+        self.voted_for = self.me
+        self.votes = {self.me}
+        self.reset_timer(now)
+        for other in self.list_recipients():
+            self.send(other, self.build_request())
+
+    def on_vote_reply(self, reply, now):
+        if self.should_count(reply):
+            self.votes.add(reply.sender)
+            if self.has_won():
+                self.become_leader(now)
+
+
+@wrong_answer(hint="missing_vote_request")
+class ElectionsSendsNoVoteRequests(_Base):
+    def list_recipients(self):
+        return ()
+
+
+@wrong_answer(hint="missing_vote_request")
+class ElectionsAsksOnlyFirstPeer(_Base):
+    def list_recipients(self):
+        return self.others[:1]
+
+
+@wrong_answer(hint="term_not_incremented")
+class ElectionsCampaignsInSameTerm(_Base):
+    def become_follower(self, term):
+        self.term, self.voted_for, self.leader = max(term - 1, self.term), "", ""
+
+
+@wrong_answer(hint="missing_self_vote")
+class ElectionsOmitsSelfVote(_Base):
+    def on_timeout(self, now):
+        super().on_timeout(now)
+        self.voted_for = ""
+
+
+@wrong_answer(hint="wrong_last_entry")
+class ElectionsSwapsLastTermAndIndex(_Base):
+    def build_request(self):
+        return RequestVote(self.me, self.term, self.log[-1].term, len(self.log))
+
+
+@wrong_answer(hint="wrong_last_entry")
+class ElectionsWrongLastTerm(_Base):
+    def build_request(self):
+        return RequestVote(self.me, self.term, len(self.log), self.term - 1)
+
+
+@wrong_answer(hint="leads_without_majority")
+class ElectionsLeadsWithItsOwnVote(_Base):
+    def on_timeout(self, now):
+        super().on_timeout(now)
+        self.become_leader(now + 1_000_000)
+
+
+@wrong_answer(hint="leads_without_majority")
+class ElectionsWinsWithHalfTheVotes(_Base):
+    def has_won(self):
+        return 2 * len(self.votes) >= len(self.others) + 1
+
+
+@wrong_answer(hint="waits_for_all_votes")
+class ElectionsNeedsEveryVote(_Base):
+    def has_won(self):
+        return len(self.votes) == len(self.others) + 1
+
+
+@wrong_answer(hint="counts_duplicate_vote")
+class ElectionsCountsDuplicateVotes(_Base):
+    def on_vote_reply(self, reply, now):
+        if self.should_count(reply):
+            self.votes.add(f"vote {len(self.votes)}")
+            if self.has_won():
+                self.become_leader(now)
+
+
+@wrong_answer(hint="counts_old_vote")
+class ElectionsCountsOldVotes(_Base):
+    def should_count(self, reply):
+        return reply.is_granted and not self.leader
+
+
+@wrong_answer(hint="counts_old_vote")
+class ElectionsNeverClearsItsVotes(_Base):
+    def become_follower(self, term):
+        self.term, self.voted_for, self.leader = term, "", ""
+
+    def on_timeout(self, now):
+        votes = self.votes
+        super().on_timeout(now)
+        self.votes = votes | {self.me}
+
+
+@wrong_answer(hint="never_steps_down")
+class ElectionsNeverStepsDown(_Base):
+    def become_follower(self, term):
+        self.term, self.voted_for = term, ""
+
+
+@wrong_answer(hint="counts_denied_vote")
+class ElectionsCountsDeniedVotes(_Base):
+    def should_count(self, reply):
+        return reply.term == self.term and not self.leader
+
+
+@wrong_answer(hint="never_counts_votes")
+class ElectionsNeverCountsVotes(_Base):
+    def should_count(self, reply):
+        return False
+
+
+@wrong_answer(hint="timer_not_reset")
+class ElectionsKeepsTimerOnCampaign(_Base):
+    def on_timeout(self, now):
+        timer = self.timer
+        super().on_timeout(now)
+        self.timer = timer
+
+
+@wrong_answer(hint="violates_interface")
+class ElectionsAsksItself(_Base):
+    def list_recipients(self):
+        return (self.me, *self.others)
+
+
+@wrong_answer(hint="candidate_keeps_leader")
+class ElectionsCandidateKeepsLeader(CandidateKeepsLeader, _Base):
+    pass
+
+
+@wrong_answer(hint="breaks_earlier_step")
+class ElectionsGrantsEveryVote(_Base):
+    def on_request_vote(self, request, now):
+        self.send(request.sender, VoteReply(self.me, self.term, is_granted=True))

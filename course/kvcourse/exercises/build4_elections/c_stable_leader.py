@@ -1,0 +1,289 @@
+"""Exercise b4c: choose an election timeout that gives fast failover and a stable leader."""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, passed
+from kvcore.limits import MILLISECOND_NS, SECOND_NS
+from kvcore.raft.custom import RequestVote
+from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.exercises.build3_replication.parts import HEARTBEAT
+from kvcourse.exercises.build3_replication.run_schedule import (
+    WALK_HINT,
+    Schedule,
+    combine_schedules,
+    expect,
+    run_schedules,
+)
+from kvcourse.exercises.build4_elections import b_campaign
+from kvcourse.exercises.build4_elections.b_campaign import (
+    ElectionsSetOfVoters,
+    ElectionsVoteTerms,
+)
+
+MAX_ELECTION_SECONDS = 5.0
+MAX_TIMEOUTS = 40  # more timeouts in a row indicate endless split votes
+STABLE_SECONDS = 5.0
+ERROR_HINTS = {"deadline()": "timer_not_reset", "both lead": "elects_two_leaders"}
+
+
+@exercise(
+    "b4c",
+    names=("Elections",),
+    seeds=8,
+    hints=(
+        "Two servers time out together, and each votes for itself. What must be different when they try again?",
+        "Draw a new timeout from self.rng on every call. It must be much longer than the heartbeat interval (50 ms) and network latency, but short enough for a quick failover.",
+        "def election_timeout(self): return self.rng.randint(300, 600) * 1_000_000. Call self.reset_timer(now) whenever the server campaigns or grants a vote.",
+    ),
+    wrong={
+        "identical_timeouts": "The vote keeps splitting: all servers campaign together, vote for themselves, and wait equally long. What could make one of them go first?",
+        "timeout_too_short": "A follower campaigned against a healthy leader. How does your timeout compare with the heartbeat interval?",
+        "timeout_too_long": "Failover takes many seconds. How long is your election timeout?",
+        "timer_not_reset": "After on_timeout, the deadline is not in the future. A candidate needs a timer too: call self.reset_timer(now). (Timeouts are in nanoseconds: 300 ms is 300_000_000.)",
+        "elects_two_leaders": "Two servers lead in one term. Go back to the checks of steps 1 and 2, with `seeds=20`.",
+        "timer_not_reset_on_vote": "The winner needs a moment to send its first heartbeat. What should a server do with its election timer when it grants a vote?",
+        "unseeded_randomness": "The global `random` module is not seeded, so a failure could not be reproduced. Use self.rng.",
+        "timer_reset_on_denial": "A candidate with an outdated log cannot win, but it keeps this server from campaigning. Should a denied vote, or a higher term alone, reset a follower's election timer?",
+        "breaks_earlier_step": "This rule is from an earlier step. Run the checks b4a and b4b again for a specific hint.",
+        "fails_random_walk": WALK_HINT,
+    },
+    compare="One draws from a range, and the other adds jitter to a fixed base. In both, the spread is large compared with network latency.",
+)
+def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
+    """Test failover with 10% message loss, the timer rules and the earlier steps; then run walks."""
+    failure = run_schedules(SCHEDULES, elections, seeds, ERROR_HINTS, walks=5)
+    return failure or passed(
+        "groups elect a leader quickly, keep it, replace it, and stay safe in random walks"
+    )
+
+
+def check_stable_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    group = RaftHarness("abc" if seed % 2 else "abcde", factory, seed=seed)
+    yield group
+    _wait_for_leader(group)
+    term = max(group.state(name).hard.term for name in "abc")
+    group.run(STABLE_SECONDS)
+    later = max(group.state(name).hard.term for name in "abc")
+    observed = f"with a healthy leader and no faults, the term rose from {term} to {later}"
+    expect(later <= term + 1, observed, "the same leader for these 5 seconds", "timeout_too_short")
+    for _ in range(2):
+        crashed = group.leaders
+        for name in crashed:
+            group.crash(name)
+        _wait_for_leader(group, loss=0.1)
+        for name in crashed:
+            group.restart(name)
+        group.run(1, loss=0.1)
+
+
+def check_competing_candidates(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Let two candidates request the same vote; the harness checks election safety."""
+    group = RaftHarness("abc", factory, seed=seed)
+    yield group
+    group.time_out("a")
+    group.time_out("b")
+    for name in "ab":
+        group.deliver(name, "c")
+        if group.pending("c", name):
+            group.deliver("c", name)
+
+
+def _wait_for_leader(group: RaftHarness, loss: float = 0.0) -> None:
+    begin, before = group.now, _count_timeouts(group)
+    while not group.leaders:
+        group.run(0.1, loss=loss)
+        seconds = (group.now - begin) / SECOND_NS
+        tries = _count_timeouts(group) - before
+        if tries > MAX_TIMEOUTS:
+            observed = f"no leader after {tries} elections in {seconds:.1f} s"
+            expect(
+                condition=False,
+                observed=observed,
+                required="a leader soon",
+                hint="identical_timeouts",
+            )
+        observed = f"no leader after {seconds:.0f} s and {tries} election timeouts"
+        hint = "identical_timeouts" if tries > 4 else "timeout_too_long"
+        expect(
+            seconds < MAX_ELECTION_SECONDS,
+            observed,
+            f"a leader within {MAX_ELECTION_SECONDS:.0f} s",
+            hint,
+        )
+
+
+def _count_timeouts(group: RaftHarness) -> int:
+    return sum("timer fires" in line for line in group.trace)
+
+
+def check_determinism(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that two runs with the same seed produce the same trace."""
+    runs = []
+    for _ in range(2):
+        group = RaftHarness("abc", factory, seed=seed)
+        yield group
+        group.run(1)
+        _wait_for_leader(group)
+        # The trace has no timestamps, so two different runs often have the same one.
+        for name in 2 * group.names:
+            group.time_out(name)
+            group.trace.append(f"{name}'s next deadline is {group[name].deadline()}")
+        runs.append(group.trace)
+    expect(
+        runs[0] == runs[1],
+        "the same seed returned two different runs",
+        "the same run",
+        "unseeded_randomness",
+    )
+
+
+def check_vote_resets_timer(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that granting a vote resets the election timer."""
+    group = make_group_near_timeout(factory, seed)
+    yield group
+    log, term = group.state("b").log, group.state("b").hard.term + 1
+    group.inject("b", RequestVote("a", term, log.last_index, log.last_term))
+    if group.state("b").hard.voted_for == "a":
+        observed = f"b votes for a in term {term}, and a moment later it campaigns against a"
+        required = "b resets its election timer when it votes"
+        expect(not campaigns_soon(group), observed, required, "timer_not_reset_on_vote")
+
+
+def check_denial_keeps_timer(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that neither a denied vote nor its higher term resets a follower's election timer."""
+    group = make_group_near_timeout(factory, seed)
+    yield group
+    group.inject("b", RequestVote("a", group["b"].term + 1, 0, 0))
+    if not group.state("b").hard.voted_for:
+        observed = "b denies its vote to a, whose log is outdated, and postpones its own campaign"
+        expect(campaigns_soon(group), observed, "b's timer keeps running", "timer_reset_on_denial")
+
+
+def make_group_near_timeout(factory: Callable[..., Any], seed: int) -> RaftHarness:
+    """Return a group in which b's election timer expires in one millisecond."""
+    probe, group = RaftHarness("abc", factory, seed=seed), RaftHarness("abc", factory, seed=seed)
+    probe.time_out("b")
+    has_campaigned = probe["b"].term > group["b"].term
+    expect(has_campaigned, "b's timer fires, and its term stays the same", "b campaigns", "")
+    while (group["b"].deadline() or 0) < probe.now:
+        group.fire_timer("b")
+    group.now = max(group.now, probe.now - MILLISECOND_NS)
+    group.trace.append("b's election timer is about to expire")
+    return group
+
+
+def campaigns_soon(group: RaftHarness) -> bool:
+    """Return whether b campaigns within two heartbeat intervals if it receives nothing."""
+    end, term = group.now + 2 * HEARTBEAT, group.state("b").hard.term
+    while (group["b"].deadline() or 0) <= end:
+        group.fire_timer("b")
+    return group.state("b").hard.term > term
+
+
+SCHEDULES: dict[Schedule, str] = {
+    check_competing_candidates: "identical_timeouts",
+    check_stable_leader: "identical_timeouts",
+    check_determinism: "identical_timeouts",
+    check_vote_resets_timer: "timer_not_reset_on_vote",
+    check_denial_keeps_timer: "timer_reset_on_denial",
+    combine_schedules(b_campaign.SCHEDULES, "breaks_earlier_step"): "breaks_earlier_step",
+}
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+class ElectionsRandomTimeout(ElectionsSetOfVoters):
+    """Draw a new timeout between 300 and 600 ms each time."""
+
+
+@solution
+class ElectionsBasePlusJitter(ElectionsVoteTerms):
+    """Add random jitter to five heartbeat intervals."""
+
+    def election_timeout(self):
+        heartbeat = 50_000_000
+        return 5 * heartbeat + int(self.rng.random() * 6 * heartbeat)
+
+
+# Wrong answers, which test the check.
+
+
+@wrong_answer(hint="identical_timeouts")
+class ElectionsFixedTimeout(ElectionsRandomTimeout):
+    def election_timeout(self):
+        return 400_000_000
+
+
+@wrong_answer(hint="identical_timeouts")
+class ElectionsTimeoutFromName(ElectionsRandomTimeout):
+    def election_timeout(self):
+        return (400 + len(self.me)) * 1_000_000
+
+
+@wrong_answer(hint="timeout_too_short")
+class ElectionsTimeoutBelowHeartbeat(ElectionsRandomTimeout):
+    def election_timeout(self):
+        return self.rng.randint(20, 60) * 1_000_000
+
+
+@wrong_answer(hint="timeout_too_long")
+class ElectionsLongTimeout(ElectionsRandomTimeout):
+    def election_timeout(self):
+        return self.rng.randint(20, 40) * 1_000_000_000
+
+
+@wrong_answer(hint="timer_not_reset")
+class ElectionsNeverResetsTimer(ElectionsRandomTimeout):
+    def on_timeout(self, now):
+        timer = self.timer
+        super().on_timeout(now)
+        self.timer = timer
+
+
+@wrong_answer(hint="elects_two_leaders")
+class ElectionsVotesTwice(ElectionsRandomTimeout):
+    def on_request_vote(self, request, now):
+        self.voted_for = ""
+        super().on_request_vote(request, now)
+
+
+@wrong_answer(hint="unseeded_randomness")
+class ElectionsUnseededRandom(ElectionsRandomTimeout):
+    def election_timeout(self):
+        import random
+
+        return random.randint(300, 600) * 1_000_000
+
+
+@wrong_answer(hint="timer_not_reset_on_vote")
+class ElectionsKeepsTimerOnVote(ElectionsRandomTimeout):
+    def on_request_vote(self, request, now):
+        timer = self.timer
+        super().on_request_vote(request, now)
+        self.timer = timer
+
+
+@wrong_answer(hint="timer_reset_on_denial")
+class ElectionsResetsTimerOnDenial(ElectionsRandomTimeout):
+    def on_request_vote(self, request, now):
+        self.reset_timer(now)
+        super().on_request_vote(request, now)
+
+
+@wrong_answer(hint="fails_random_walk")
+class ElectionsCandidateVotesForRival(ElectionsRandomTimeout):
+    def on_request_vote(self, request, now):
+        if self.voted_for == self.me and not self.leader:
+            self.voted_for = ""
+        super().on_request_vote(request, now)
+
+
+@wrong_answer(hint="breaks_earlier_step")
+class ElectionsWinsWithAnyVote(ElectionsRandomTimeout):
+    def on_vote_reply(self, reply, now):
+        if reply.term == self.term and reply.is_granted and not self.leader:
+            self.become_leader(now)

@@ -1,0 +1,67 @@
+"""Helpers and expected prediction outcomes for build 4."""
+
+import asyncio
+
+import nats.errors
+import nats.js.errors
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.predictions import ExpectedOutcome
+from kvcore.limits import MILLISECOND_NS, Nanos
+from kvcourse.exercises.build4_elections.reference import Reference
+
+_PAUSE_SECONDS = 0.02
+
+
+class NaiveElections(Reference):
+    """Deliberately unsafe failover without voting."""
+
+    def on_timeout(self, now: Nanos) -> None:
+        """Become leader of the next term without requesting votes."""
+        self.become_follower(self.term + 1)
+        self.become_leader(now + MILLISECOND_NS)
+
+
+async def measure_failover(cluster: BaseCluster, bucket: str) -> float:
+    """Crash the leader, wait for a new one, restart the old one, and return the seconds waited."""
+    leader = await cluster.leader(bucket)
+    await cluster.crash(leader)
+    crashed_at = cluster.time()
+    while not await cluster.leader(bucket):
+        await asyncio.sleep(_PAUSE_SECONDS)
+    seconds = cluster.time() - crashed_at
+    await cluster.restart(leader)
+    await asyncio.sleep(1)
+    return seconds
+
+
+async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple[int, int]:
+    """Crash `count` leaders under load, and return the counts of acked and surviving puts."""
+    acked = []
+    for number in range(count):
+        leader = await cluster.leader("shop")
+        for put_number in range(5):
+            if put_number == 3 and leader:
+                await cluster.crash(leader)
+            key = f"k{number}.{put_number}"
+            try:
+                await kv.put(key, b"v")
+                acked.append(key)
+            except (nats.errors.Error, nats.js.errors.Error):
+                await asyncio.sleep(_PAUSE_SECONDS)
+        if leader:
+            await cluster.restart(leader)
+        await asyncio.sleep(1)
+    stored = await kv.keys()
+    return len(acked), len(set(acked) & set(stored))
+
+
+def _classify_duration(seconds: float) -> str:
+    return "under 0.1 s" if seconds < 0.1 else "under 2 s" if seconds < 2 else "longer"
+
+
+OUTCOMES = {
+    "b4.naive": ExpectedOutcome("no"),
+    "b4.gap": ExpectedOutcome("under 2 s", _classify_duration),
+}

@@ -1,0 +1,92 @@
+"""The schedules of exercise b5a, and a hint for each bug that they detect."""
+
+from kvcourse.exercises.build3_replication.run_schedule import Schedule
+from kvcourse.exercises.build4_elections import a_vote as votes
+from kvcourse.exercises.build4_elections import b_campaign as campaigns
+from kvcourse.exercises.build4_elections import c_stable_leader as timeouts
+from kvcourse.exercises.build5_raft import schedules
+
+# In the usual order of implementation. Each value is the schedule's fallback hint key.
+SCHEDULES: dict[Schedule, str] = {
+    schedules.check_first_commit: "violates_interface",
+    campaigns.check_campaign: "violates_interface",
+    campaigns.check_majority_wins: "violates_interface",
+    campaigns.check_vote_counting: "violates_interface",
+    votes.check_voting_rules: "violates_interface",
+    votes.check_denial_keeps_vote: "violates_interface",
+    votes.check_vote_persisted: "vote_not_persisted",
+    campaigns.check_step_down: "never_steps_down",
+    campaigns.check_candidate_forgets_leader: "candidate_keeps_leader",
+    campaigns.check_candidate_restart: "violates_interface",
+    timeouts.check_competing_candidates: "elects_two_leaders",
+    schedules.check_majority_commit: "commits_on_minority",
+    schedules.check_delayed_reply: "counts_unacked_entries",
+    schedules.check_old_term_replies: "counts_old_term_reply",
+    schedules.check_match_index_reset: "keeps_old_match_index",
+    schedules.check_commit_after_restart: "commits_log_on_restart",
+    schedules.check_commit_after_election: "commits_log_on_election",
+    schedules.check_log_mismatch: "accepts_log_gap",
+    schedules.check_conflict_truncation: "keeps_conflicting_entries",
+    schedules.check_delayed_heartbeat: "truncates_on_old_message",
+    schedules.check_old_term_commit: "commits_old_term_entry",
+    schedules.check_stale_messages: "truncates_on_old_message",
+    schedules.check_unverified_entries: "commits_unverified_entries",
+    schedules.check_conflict_within_message: "compares_only_first_entry",
+    schedules.check_mismatch_commits_nothing: "commits_before_log_check",
+    schedules.check_candidate_steps_down: "candidate_ignores_leader",
+    schedules.check_follower_keeps_vote: "votes_twice",
+    schedules.check_higher_term_reply: "never_steps_down",
+    schedules.check_catch_up: "fails_to_backtrack",
+    schedules.check_rejection_is_no_ack: "counts_rejection_as_ack",
+    schedules.check_stale_rejections: "backtracks_too_far",
+    timeouts.check_stable_leader: "identical_timeouts",
+    timeouts.check_determinism: "unseeded_randomness",
+    timeouts.check_vote_resets_timer: "timer_not_reset_on_vote",
+    timeouts.check_denial_keeps_timer: "timer_reset_on_denial",
+    schedules.check_old_leader_keeps_timer: "timer_reset_by_old_leader",
+    schedules.check_mismatch_resets_timer: "timer_not_reset_on_mismatch",
+    schedules.check_random_faults: "keeps_conflicting_entries",
+}
+ERROR_HINTS = {
+    "something new each time": "repeats_ready_output",
+    "deadline()": "timer_not_reset",
+    "both lead": "elects_two_leaders",
+    "Leader Completeness": "commits_old_term_entry",
+}
+
+# The schedules reused from build 4 need their hints.
+ELECTION_HINTS = {**votes.check.wrong, **campaigns.check.wrong, **timeouts.check.wrong}
+del ELECTION_HINTS["breaks_earlier_step"]  # This exercise has only one step.
+HINTS = ELECTION_HINTS | {
+    "leadership_not_reported": "The candidate has a majority, but kvcore sees no leader. What is self.leader, and when is propose allowed?",
+    "never_replicates": "This server still lacks the entry after several heartbeats. What does the leader's on_timer send?",
+    "never_commits": "Every server has the entry, but it is not committed. Where do you count the replies?",
+    "follower_never_commits": "The leader has committed an entry, and this server has it, too. How does it learn that it is committed?",
+    "repeats_ready_output": "kvcore calls ready() until it returns nothing new. How do you track what you have already returned?",
+    "timer_not_reset": "After on_timer, the deadline is not in the future. Does a candidate reset its timer? (50 ms is 50_000_000.)",
+    "commits_on_minority": "The client got an ack before a majority had the command.",
+    "announces_wrong_commit": "The leader announced an uncommitted entry as committed. Which index belongs in the last field of AppendEntries?",
+    "waits_for_all_replicas": "More than half have the command, and some servers are down. Must the client wait for them?",
+    "counts_unacked_entries": "The follower replied to an older message, but you counted entries sent since then. Which index does the reply contain?",
+    "counts_old_term_reply": "This reply is from an earlier term. The follower may have truncated those entries since.",
+    "keeps_old_match_index": "b acknowledged this index in a's earlier term, but the entry has since been replaced. What must a new leader reset for each follower?",
+    "commits_log_on_restart": "A restarted server cannot tell which of its entries are committed. Only those up to `start.applied` are certain.",
+    "commits_old_term_entry": "An entry from an earlier term can be overwritten even after it reaches a majority. Which entry must a leader commit first? See Figure 8 of the Raft paper.",
+    "accepts_log_gap": "These entries follow one that this server lacks. Appending them would leave a gap.",
+    "heartbeat_skips_log_check": "A heartbeat needs the same log consistency check as any AppendEntries. If you accept it unchecked, the leader counts your log as matching.",
+    "truncates_on_old_message": "A delayed message removed entries that this server had acknowledged. Truncate only from the first conflicting entry.",
+    "commit_index_decreases": "A committed entry stays committed. A delayed message must not lower the commit index.",
+    "follows_old_leader": "This message is from an earlier term. How do you reject it and tell the old leader?",
+    "commits_unverified_entries": "Entries beyond the end of the message may come from an old leader. Up to which index is your log known to match?",
+    "timer_not_reset_on_mismatch": "The leader is alive, although the logs do not match yet. Should only accepted messages reset the election timer?",
+    "acks_unverified_entries": "The leader counts this server for every entry up to the index in its reply. Which entries did the message verify?",
+    "candidate_ignores_leader": "This message proves that another server won the candidate's term. What should the candidate do?",
+    "keeps_conflicting_entries": "This server has uncommitted entries that conflict with the new leader's. What must change in self.log and in the output of ready()? show_trace ends with the logs on disk.",
+    "commits_log_on_election": "A new leader has every committed entry, but not all of its entries are committed. What must it learn from its followers first?",
+    "compares_only_first_entry": "The first entry of this message matches the log, but a later one conflicts. Which entries do you compare?",
+    "commits_before_log_check": "The leader's commit index refers to the leader's log. What must a follower verify before it applies that index to its own?",
+    "counts_rejection_as_ack": "The index in a rejection only says where the logs may match. Which replies may change the match index?",
+    "backtracks_too_far": "Rejections can be delayed or duplicated, and their index may be 0. Every server has entry 1: what is the lowest valid next index?",
+    "timer_reset_by_old_leader": "A deposed leader cannot commit, but its heartbeats keep this server from campaigning. Do you check the term before you reset the timer?",
+    "fails_to_backtrack": "The follower's log is shorter than the leader assumes. Does the leader backtrack after a rejection, and fast enough?",
+}

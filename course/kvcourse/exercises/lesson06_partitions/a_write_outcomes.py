@@ -1,0 +1,161 @@
+"""06a: predict the outcomes of six writes across two partitions, and the final value."""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from functools import cache
+
+from msgspec.structs import replace
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.feedback import Verdict
+from kvcore.lab.checks.quiz import Question, grade_quiz, questionnaire
+from kvcore.lab.checks.simulated_check import in_simulation
+from kvcourse.exercises.lesson06_partitions.scenarios import (
+    ACKED,
+    BUCKET,
+    ERROR,
+    SERVERS_COUNT,
+    UNKNOWN,
+    PartitionScenario,
+)
+
+ANSWERS = (ACKED, ERROR, UNKNOWN)
+SIMULATION_SEED = 4
+
+_QUESTIONS = {
+    "w1": Question(
+        UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "expects_error_across_partition"}, ANSWERS
+    ),
+    "w2": Question(ACKED, {ERROR: "overlooks_majority", UNKNOWN: "overlooks_majority"}, ANSWERS),
+    "w3": Question(
+        UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "overlooks_forwarding"}, ANSWERS
+    ),
+    "w4": Question(
+        UNKNOWN, {ACKED: "expects_isolated_leader_ack", ERROR: "expects_instant_detection"}, ANSWERS
+    ),
+    "w5": Question(
+        ERROR, {UNKNOWN: "overlooks_step_down", ACKED: "expects_isolated_leader_ack"}, ANSWERS
+    ),
+    "w6": Question(
+        ACKED, {ERROR: "overlooks_new_election", UNKNOWN: "overlooks_new_election"}, ANSWERS
+    ),
+    "final": Question(
+        "w6",
+        {
+            "w1": "expects_merge",
+            "w2": "overlooks_later_commit",
+            "w3": "expects_merge",
+            "w4": "expects_uncommitted_write",
+            "w5": "expects_rejected_write",
+        },
+        ("w1", "w2", "w3", "w4", "w5", "w6"),
+    ),
+}
+
+_quiz = questionnaire(
+    "06a",
+    kind="prediction",
+    names=("outcomes",),
+    hints=(
+        "For each write, ask which server must accept it and how many others that server can reach.",
+        "An ack needs three of five. An error means that the server knows of no subscriber, as after it steps down. A follower keeps forwarding to an unreachable leader, so the put times out: unknown.",
+        "n1 keeps forwarding Ann's puts to n3, and they time out. Once isolated, n3 soon steps down and then returns errors. The other four elect a new leader.",
+    ),
+    questions=_QUESTIONS,
+    wrong={
+        "expects_minority_ack": "n1 and n2 are two of five. How many servers must store a write before it is acked?",
+        "expects_error_across_partition": "An error is a reply. The partition silently drops the request to the leader, so which server would send one?",
+        "overlooks_majority": "Bo is connected to the leader, which can reach n4 and n5. Is that a majority?",
+        "overlooks_forwarding": "n1 forwards the put to the last leader it knew. What happened to Ann's put in Experiment 2?",
+        "expects_isolated_leader_ack": "n3 is isolated. How many servers can store the put?",
+        "expects_instant_detection": "n3 was isolated only a moment ago. How could it already know that it has lost its quorum?",
+        "overlooks_step_down": "What does a leader do after two seconds without a quorum? What does a server reply when a subject has no subscriber?",
+        "overlooks_new_election": "Four servers have been connected for two seconds without n3. What have they done in that time?",
+        "expects_merge": "Neither w1 nor w3 reached a leader. Is either in any log?",
+        "expects_uncommitted_write": "w4 reached a leader that could not commit it. What happens to n3's log when the partition heals?",
+        "expects_rejected_write": "w5 failed with 'no response from stream'. Can that request have been stored?",
+        "overlooks_later_commit": "w2 was committed. Was anything committed after it?",
+    },
+    takeaway="A simulation of five servers gave the same outcomes.",
+)
+
+
+def _check_outcomes(answers: object, _seeds: Iterable[int]) -> Verdict:
+    """Verify the expected answers in a simulation, then grade the learner's."""
+    simulated = _simulate()
+    assert simulated == {key: question.right for key, question in _QUESTIONS.items()}, simulated
+    return grade_quiz(
+        answers, _QUESTIONS, "outcomes", "A simulation of five servers gave the same outcomes."
+    )
+
+
+@cache
+def _simulate() -> Mapping[str, str]:
+    outcomes: dict[str, str] = in_simulation(
+        run_six_writes, seed=SIMULATION_SEED, servers=SERVERS_COUNT
+    )
+    return outcomes
+
+
+check = replace(_quiz, check=_check_outcomes)
+
+
+async def run_six_writes(cluster: BaseCluster, _seed: int = 0) -> dict[str, str]:
+    """Run the scenario of 06a. Return each write's outcome and the final value."""
+    scenario = await PartitionScenario.open(cluster)
+    await cluster.move_leader(BUCKET, "n3")
+    ann, bo, cy = [await scenario.connect(name) for name in ("n1", "n3", "n5")]
+    outcomes = {}
+    await cluster.partition(["n1", "n2"], ["n3", "n4", "n5"])
+    outcomes["w1"] = await scenario.put(ann, "ann", b"w1")
+    outcomes["w2"] = await scenario.put(bo, "bo", b"w2")
+    await asyncio.sleep(2)
+    outcomes["w3"] = await scenario.put(ann, "ann", b"w3")
+    await cluster.partition(["n3"], ["n1", "n2", "n4", "n5"])
+    outcomes["w4"] = await scenario.put(bo, "bo", b"w4")
+    await asyncio.sleep(2)
+    outcomes["w5"] = await scenario.put(bo, "bo", b"w5")
+    outcomes["w6"] = await scenario.put(cy, "cy", b"w6")
+    await cluster.heal()
+    await asyncio.sleep(2)
+    outcomes["final"] = (await scenario.read_log())[-1].value.decode()
+    return outcomes
+
+
+# Solutions, which `reveal` prints.
+
+outcomes_predicted = solution(
+    {
+        "w1": "unknown",
+        "w2": "acked",
+        "w3": "unknown",
+        "w4": "unknown",
+        "w5": "error",
+        "w6": "acked",
+        "final": "w6",
+    }
+)
+
+
+# Wrong answers, which test the check.
+
+
+outcomes_two_are_enough = wrong_answer(
+    outcomes_predicted | {"w1": "acked", "w3": "acked"}, hint="expects_minority_ack"
+)
+outcomes_errors_instead_of_timeouts = wrong_answer(
+    outcomes_predicted | {"w1": "error", "w3": "error", "w4": "error"},
+    hint="expects_error_across_partition",
+)
+outcomes_error_after_two_seconds = wrong_answer(
+    outcomes_predicted | {"w3": "error"}, hint="overlooks_forwarding"
+)
+outcomes_no_acks_during_partition = wrong_answer(
+    outcomes_predicted | {"w2": "error", "w6": "error", "final": "w1"}, hint="overlooks_majority"
+)
+outcomes_merged = wrong_answer(outcomes_predicted | {"final": "w3"}, hint="expects_merge")
+outcomes_first_sent = wrong_answer(outcomes_predicted | {"final": "w1"}, hint="expects_merge")
+outcomes_refused_wins = wrong_answer(
+    outcomes_predicted | {"final": "w5"}, hint="expects_rejected_write"
+)

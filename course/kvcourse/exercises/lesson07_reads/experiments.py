@@ -1,0 +1,23 @@
+"""Helpers for lesson 07, and the mapping of measurements to prediction options."""
+
+from kvcore.lab.predictions import ExpectedOutcome
+from kvcore.viz.figure import show
+from kvcourse.exercises.lesson07_reads.b_consistency_models import HISTORIES
+from kvcourse.exercises.lesson07_reads.histories import history_diagram
+
+
+def _classify_stale_reads(count: int, total: int) -> str:
+    return {0: "none", total: "all"}.get(count, "some")
+
+
+OUTCOMES = {
+    "07.cut": ExpectedOutcome("10"),
+    "07.after": ExpectedOutcome("some", _classify_stale_reads),
+    "07.leader": ExpectedOutcome("10"),
+}
+
+
+def show_histories() -> None:
+    """Draw the six histories of exercise (b) without revealing the answers."""
+    for name, calls in HISTORIES.items():
+        show(history_diagram(calls, title=name, show_order=False))

@@ -1,0 +1,14 @@
+"""A Hatch build hook that ships the files beside `course/kvcourse` as `kvcourse/notebooks`."""
+
+from pathlib import Path
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+
+class NotebooksHook(BuildHookInterface):
+    def initialize(self, version: str, build_data: dict) -> None:
+        if version == "editable":  # it reads the notebooks in the checkout
+            return
+        for path in Path(self.root, "course").iterdir():
+            if path.name != "kvcourse" and not path.name.startswith((".", "__")):
+                build_data["force_include"][str(path)] = f"kvcourse/notebooks/{path.name}"
