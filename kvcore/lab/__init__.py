@@ -22,7 +22,6 @@ from kvcore.lab.diagrams.group_diagrams import (
 from kvcore.lab.jupyterlite.kernel import patch_kernel
 from kvcore.lab.jupyterlite.long_cells import LongCells
 from kvcore.lab.jupyterlite.stored_outputs import use_stored_outputs
-from kvcore.lab.nats_comparison import expectations, expected
 from kvcore.lab.players import player
 from kvcore.lab.predictions import outcome, predict
 from kvcore.lab.preflight_check import preflight
@@ -51,8 +50,6 @@ __all__ = [
     "check",
     "describe",
     "disk_layers",
-    "expectations",
-    "expected",
     "group_logs",
     "group_pointers",
     "group_servers",

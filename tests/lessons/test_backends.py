@@ -11,7 +11,7 @@ import nbformat
 import pytest
 
 from kvcore.cluster.notebook import get_skip_reason
-from kvcore.lab.nats_comparison import EXPECTATIONS
+from kvcourse.exercises.lesson16_real_nats.comparison import EXPECTATIONS
 from tests.support.notebook import run
 from tests.support.require import require
 from tests.support.servers import running

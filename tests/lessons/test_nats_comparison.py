@@ -20,15 +20,15 @@ from nats.js.errors import APIError, BucketNotFoundError, NoKeysError, NoStreamR
 from kvcore.cluster import Cluster, run_isolated
 from kvcore.cluster.programs import free_ports
 from kvcore.cluster.remote import run_and_close
-from kvcore.lab.nats_comparison import (
+from kvcourse.exercises.lesson07_reads.on_nats import (
+    count_puts_until_stale,
+    read_from_deposed_leader,
+)
+from kvcourse.exercises.lesson16_real_nats.comparison import (
     EXPECTATIONS,
     NATS_VERSION,
     expectations,
     expected,
-)
-from kvcourse.exercises.lesson07_reads.on_nats import (
-    count_puts_until_stale,
-    read_from_deposed_leader,
 )
 from tests.support.require import require
 from tests.support.wait import HANG_S

@@ -26,8 +26,7 @@ from typing import Any
 
 from kvcore.cluster import replicas
 from kvcore.cluster.base import ServerCard, complete_partition
-from kvcore.cluster.docker import engine
-from kvcore.cluster.docker import images
+from kvcore.cluster.docker import engine, images
 from kvcore.cluster.local.process_group import START_SECONDS
 from kvcore.cluster.programs import free_ports, request
 from kvcore.cluster.remote import RealCluster
