@@ -4,9 +4,8 @@ import asyncio
 import math
 import signal
 import sys
-import threading
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager, closing
 from typing import Any, TypeVar
 
 from kvcore.cluster.remote import run_and_close
@@ -47,14 +46,6 @@ def run(main: Coroutine[Any, Any, T] | Callable[[], Coroutine[Any, Any, T]]) -> 
         return real_loop.run(run_in_scope())
 
 
-@contextmanager
-def raise_interrupts() -> Iterator[None]:
+def raise_interrupts() -> AbstractContextManager[None]:
     """Deliver SIGINT as KeyboardInterrupt; the kernel would defer it to its blocked loop."""
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGINT, previous)
+    return runner.handle_sigint(signal.default_int_handler)

@@ -14,7 +14,6 @@ SETUP = """
 import asyncio
 from time import monotonic as imported_first
 from kvcore.lab import Cluster
-from kvcore.cluster.notebook import SHELL
 """
 BUCKET = """
 client = await cluster.connect()
@@ -25,15 +24,15 @@ kv = await client.jetstream().create_key_value(bucket="b")
 @pytest.fixture(scope="module")
 def shared():
     kernel = Kernel()
-    assert not kernel.run(SETUP).error
     yield kernel
     kernel.stop()
 
 
 @pytest.fixture
 def kernel(shared):
+    assert not shared.run(SETUP).error
     yield shared
-    left = shared.run("SHELL.leave()")
+    left = shared.run("from kvcore.cluster.notebook import SHELL\nSHELL.leave()")
     assert left.error == ""
     assert left.stderr == ""
 
@@ -244,9 +243,33 @@ def test_a_loop_can_alternate_between_simulated_and_real_clusters(kernel):
     assert kernel.run("await kv.put('key', b'')").result == "2"
 
 
-def test_a_loop_over_clusters_can_be_interrupted(simulation):
-    code = " while True:\n  cluster = Cluster.sim()\n  await cluster.connect()"
-    assert run_and_interrupt(simulation, code).error == "KeyboardInterrupt"
+@pytest.mark.parametrize(
+    "interrupt",
+    [
+        "signal.raise_signal(signal.SIGINT)",
+        "asyncio.get_running_loop().call_later(0.001, signal.raise_signal, signal.SIGINT)",
+        "task = asyncio.create_task(interrupt_on_close())",
+    ],
+    ids=["opening", "running", "closing"],
+)
+def test_a_loop_over_clusters_can_be_interrupted(simulation, interrupt):
+    reply = simulation.run(f"""
+import signal
+
+async def interrupt_on_close():
+    try:
+        await asyncio.sleep(60)
+    finally:
+        signal.raise_signal(signal.SIGINT)
+
+for count in range(9):
+    cluster = Cluster.sim()
+    if count == 2:
+        {interrupt}
+    await asyncio.sleep(1)
+""")
+    assert reply.error == "KeyboardInterrupt"
+    assert simulation.run("count").result in ("2", "3")
     assert simulation.run(LOOP).error == ""
 
 

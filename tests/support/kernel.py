@@ -59,6 +59,8 @@ class Kernel:
             try:
                 message = self.client.get_iopub_msg(timeout=timeout)
             except Empty:
+                self.manager.restart_kernel(now=True)  # or every later test would wait as long
+                self.client.wait_for_ready(timeout=HANG_S)
                 raise TimeoutError(f"the kernel timed out; output: {reply}") from None
             if message["parent_header"].get("msg_id") != message_id:
                 continue

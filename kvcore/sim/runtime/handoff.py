@@ -13,7 +13,8 @@ import asyncio
 import inspect
 import traceback
 import types
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Iterator
+from contextlib import contextmanager
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from kvcore.sim.errors import NotSupportedError
@@ -59,21 +60,49 @@ class Handoff(Generic[T]):
         __tracebackhide__ = True
         self._leg = self._prepare(loop)
         while not self._is_done:
-            leg = self._leg
-            try:
-                await self._run_leg(leg, on_cancel)
-                on_loop_switch()
-            except KeyboardInterrupt:
-                if self._is_done or self._leg is leg:
-                    raise
-                self._is_interrupted = True
+            if self._leg is self._home:
+                with self._forward_interrupt():
+                    await self._step()
+                    on_loop_switch()
+            with self._defer_interrupts(on_cancel):
+                while not self._is_done and self._leg is not self._home:
+                    with self._forward_interrupt():
+                        self._run_leg(self._leg, on_cancel)
+                        on_loop_switch()
+        if self._is_interrupted and on_cancel is None:
+            raise KeyboardInterrupt
         return self._result
 
-    async def _run_leg(self, leg: _Leg, on_cancel: Callable[[BaseException], None] | None) -> None:
+    @contextmanager
+    def _forward_interrupt(self) -> Iterator[None]:
+        """Pass a KeyboardInterrupt on to the coroutine if it has just moved to another loop."""
         __tracebackhide__ = True
-        if leg.start is None:
-            await self._step()
-            return
+        leg = self._leg
+        try:
+            yield
+        except KeyboardInterrupt:
+            if self._is_done or self._leg is leg:
+                raise
+            self._is_interrupted = True
+
+    @contextmanager
+    def _defer_interrupts(
+        self, on_cancel: Callable[[BaseException], None] | None
+    ) -> Iterator[None]:
+        """Catch SIGINT between two virtual loops. A kernel would queue it on its blocked loop."""
+        __tracebackhide__ = True
+
+        def interrupt(*_details: object) -> None:
+            self._is_interrupted = True
+            if on_cancel is not None:
+                on_cancel(KeyboardInterrupt())
+
+        with runner.handle_sigint(interrupt):
+            yield
+
+    def _run_leg(self, leg: _Leg, on_cancel: Callable[[BaseException], None] | None) -> None:
+        __tracebackhide__ = True
+        assert leg.start is not None
         reasons: list[BaseException] = []
 
         def report(reason: BaseException) -> None:
@@ -84,7 +113,8 @@ class Handoff(Generic[T]):
         leg.start.set_result(None)
         runner.run_task(leg.loop, leg.task, self._coroutine, report if on_cancel else None)
         # The coroutine may have moved on before the old loop could cancel it.
-        self._is_interrupted = any(isinstance(reason, KeyboardInterrupt) for reason in reasons)
+        if any(isinstance(reason, KeyboardInterrupt) for reason in reasons):
+            self._is_interrupted = True
 
     def check_move(self, *, is_virtual: bool) -> None:
         """Raise NotSupportedError if the running code would have to change loops and cannot."""

@@ -164,12 +164,22 @@ def _retrieve_exceptions(tasks: list[asyncio.Task[Any]]) -> None:
 
 
 @contextmanager
-def _handle_interrupts(
-    loop: VirtualLoop, cancel: Callable[[BaseException], None]
-) -> Iterator[None]:
+def handle_sigint(handler: Callable[[int, FrameType | None], object]) -> Iterator[None]:
+    """Replace the handler of SIGINT for the block. Does nothing outside the main thread."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
+    previous_handler = signal.signal(signal.SIGINT, handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, previous_handler)
+
+
+@contextmanager
+def _handle_interrupts(
+    loop: VirtualLoop, cancel: Callable[[BaseException], None]
+) -> Iterator[None]:
     is_interrupted = is_finished = False
 
     def interrupt_if_blocked() -> None:
@@ -190,16 +200,15 @@ def _handle_interrupts(
     def interrupt(_signal: int, _frame: FrameType | None) -> None:
         __tracebackhide__ = True  # show only the user's line
         nonlocal is_interrupted
-        is_other_loop = asyncio._get_running_loop() is not loop  # noqa: SLF001
+        is_other_loop = asyncio._get_running_loop() not in (loop, None)  # noqa: SLF001
         if is_interrupted or is_other_loop or loop.is_busy(_BUSY_SECONDS):
             raise KeyboardInterrupt
         is_interrupted = True
         cancel(KeyboardInterrupt())
         schedule_check()
 
-    previous_handler = signal.signal(signal.SIGINT, interrupt)
-    try:
-        yield
-    finally:
-        is_finished = True
-        signal.signal(signal.SIGINT, previous_handler)
+    with handle_sigint(interrupt):
+        try:
+            yield
+        finally:
+            is_finished = True
