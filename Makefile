@@ -20,22 +20,20 @@ endif
 # Many containers set this, which makes every kernel recompile its libraries at startup.
 unexport PYTHONDONTWRITEBYTECODE
 
-# One worker per core. Tests in the same file share servers, so they run in the same worker.
-PYTEST := $(BIN)/python -m pytest -q -n auto --dist loadgroup
+# Tests in the same file share servers, so they run in the same worker.
+PYTEST := $(BIN)/python -m pytest -q --dist loadgroup $(PYTEST_ARGS)
 
-# What `make test-all` runs, by PART; `rest` is what `make test` leaves out.
-interop := tests/interop tests/differential tests/fuzz tests/durability tests/containers
-lessons := course tests/lessons tests/lab tests/classroom tests/browser tests/packaging
-PART_interop := $(interop)
-PART_lessons := $(lessons)
-PART_core    := tests $(addprefix --ignore=,$(interop) $(lessons))
-PART_rest    := tests course
-PART_        := tests course
-MARKS_rest   := and (slow or nats or docker or browser)
-PATHS         = $(or $(PART_$(PART)),$(error PART is core, interop or lessons))
+# Run the tests that match a marker expression. Slow tests often wait for a server or a browser, so
+# they get two workers per core. Load-sensitive ones follow alone; pytest exits with 5 if there are
+# none. The markers are defined in pyproject.toml.
+WORKERS = $(shell expr 2 \* `getconf _NPROCESSORS_ONLN`)
+define run-marked
+@$(PYTEST) -n $(WORKERS) --maxprocesses 8 --durations 20 -m '($1) and not serial'
+@$(PYTEST) -n 0 -m '($1) and serial' || test $$? = 5
+endef
 
-.PHONY: help lab fresh edit fleet site test test-all soak lint bench outputs tools clean
-.PHONY: handout grade install-course install-grading install-test constraints
+.PHONY: help lab fresh edit fleet site test test-slow test-all test-repeats soak lint bench
+.PHONY: outputs tools clean handout grade install-course install-grading install-test constraints
 .DEFAULT_GOAL := help
 
 help:
@@ -44,10 +42,12 @@ help:
 	@echo "make handout            build the lessons for a class, without outputs, in build/handout"
 	@echo "make grade LESSON=03    grade submissions/ into grades.csv (options: GRADE_ARGS=--help)"
 	@echo "make test               run the fast tests, 3-5 minutes (LESSON=05: one lesson)"
-	@echo "make test-all           run all but the soak tests, 50-65 minutes on two cores; uses"
-	@echo "                        nats-server, Docker, Node and Chromium if available"
-	@echo "                        (PART=core, interop or lessons: a subset)"
-	@echo "make soak               run the soak tests, hours (SEEDS=200-1200: fault injection only)"
+	@echo "make test-slow          run the other tests of a CI run, about 25 minutes on two cores;"
+	@echo "                        uses nats-server, Docker, Node and Chromium if available"
+	@echo "make test-all           run both"
+	@echo "make test-repeats       repeat tests with more seeds, lessons and themes, about 40 minutes"
+	@echo "make soak               run the repeats and the longest tests, hours"
+	@echo "                        (SEEDS=200-1200: only fault injection, with these seeds)"
 	@echo "make lint               check formatting, spelling, imports and types"
 	@echo "make bench              benchmark the server and the lessons (options: BENCH_ARGS=--help)"
 	@echo "make edit LESSON=02     edit a lesson's source notebook"
@@ -108,15 +108,26 @@ tools:
 	@sh scripts/tools.sh
 
 test: install-test
-	@$(PYTEST) $(if $(LESSON),course tests/lessons -k $(patsubst b%,build_%,$(LESSON))_ -m 'not slow and not soak')
+	@$(PYTEST) -n auto $(if $(LESSON),course tests/lessons -k $(patsubst b%,build_%,$(LESSON))_ -m 'not slow and not soak')
 
-# Load-sensitive tests run last, one at a time. pytest exits with 5 if a part has none.
-test-all: install-test $(LITE)/.installed tools
-	@$(PYTEST) $(PATHS) -m 'not serial and not soak $(MARKS_$(PART))'
-	@$(PYTEST) -n 0 $(PATHS) -m 'serial and not soak' || test $$? = 5
+# CI runs `make test`, `make lint` and `make test-slow`.
+test-slow test-repeats soak: install-test $(LITE)/.installed tools
 
-soak: install-test tools
-	@KVCORE_SEEDS=$(SEEDS) $(PYTEST) -m soak $(if $(SEEDS),tests/verify/test_operational_faults.py tests/verify/test_swarm.py)
+test-slow:
+	$(call run-marked,(slow or nats or docker or browser or serial) and not soak)
+
+test-all: test test-slow
+
+test-repeats:
+	$(call run-marked,repeat)
+
+soak:
+ifdef SEEDS
+	@KVCORE_SEEDS=$(SEEDS) $(PYTEST) -n auto -m soak \
+	  tests/verify/test_operational_faults.py tests/verify/test_swarm.py
+else
+	$(call run-marked,soak)
+endif
 
 lint: install-test
 	$(BIN)/ruff format --diff .

@@ -47,8 +47,10 @@ def pytest_collection() -> Iterator[None]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """With `--dist loadgroup` the tests of a file share a process, except slow ones."""
+    """Count repeats as soak tests. Give a file's tests one process, except for slow ones."""
     for item in items:
+        if item.get_closest_marker("repeat"):
+            item.add_marker(pytest.mark.soak)
         is_alone = item.get_closest_marker("slow") and not shares_fixtures(item)
         if not is_alone and not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))

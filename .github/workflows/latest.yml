@@ -4,6 +4,8 @@ on:
   schedule:
     - cron: "17 4 * * 1"
   workflow_dispatch:
+permissions:
+  contents: read
 jobs:
   test:
     uses: ./.github/workflows/test.yml

@@ -7,20 +7,17 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
-  pages: write
-  id-token: write
 concurrency:
   group: pages
   cancel-in-progress: true
 jobs:
-  publish:
+  build:
     runs-on: ubuntu-latest
     timeout-minutes: 60
-    environment:
-      name: github-pages
-      url: ${{ steps.published.outputs.page_url }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: actions/setup-python@v5
         with:
           python-version: "3.12"
@@ -29,12 +26,23 @@ jobs:
           node-version: "22"
       - run: pip install uv && make site
       - name: Run every notebook in the browser, with pandas and matplotlib from Pyodide's CDN
-        run: .venv/bin/python -m pytest tests/browser/test_site.py -k runs_in_jupyterlite
+        run: .venv/bin/python -m pytest tests/browser/test_site.py -m browser -k runs_in_jupyterlite
         env:
           KVCORE_ONLINE: "1"
           KVCORE_REQUIRE: browser,node
       - uses: actions/upload-pages-artifact@v3
         with:
           path: build/site
+  publish: # the only job that may write, and it runs none of the project's code
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.published.outputs.page_url }}
+    steps:
       - id: published
         uses: actions/deploy-pages@v4

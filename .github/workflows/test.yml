@@ -9,6 +9,8 @@ on:
       make-args:
         description: Variables to pass to make
         type: string
+permissions:
+  contents: read
 env:
   MAKEFLAGS: ${{ inputs.make-args }}
 jobs:
@@ -17,6 +19,8 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: actions/setup-python@v5
         with:
           python-version: "3.12"
@@ -30,31 +34,14 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
       - run: pip install uv && make test
-  test-all:
-    strategy:
-      fail-fast: false
-      matrix:
-        part: [core, interop, lessons]
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.13"   # the minimum for nats-core
-      - uses: actions/setup-go@v5
-        with:
-          go-version: ">=1.25"
-      - uses: actions/setup-node@v4
-        with:
-          node-version: "22"
-      - name: Install system packages
-        run: sudo apt-get update && sudo apt-get install -y chromium strace && pip install uv
-      - name: Run the tests, and fail if a tool is missing
-        run: make test-all PART=${{ matrix.part }}
-        env:
-          KVCORE_REQUIRE: go,browser,strace,node,rocksdb,docker,newer-python
+  test-slow:
+    uses: ./.github/workflows/with-tools.yml
+    with:
+      make-args: test-slow ${{ inputs.make-args }}
+      minutes: 60

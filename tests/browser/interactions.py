@@ -206,3 +206,8 @@ LESSONS = {
     "b4": Lesson((*_predictions("b4", "naive", "gap"), _STEPS)),
     "b5": Lesson((*_predictions("b5", "naive"), _STEPS)),
 }
+
+
+def has_own_controls(lesson: Lesson) -> bool:
+    """Return whether a lesson has widgets besides predictions and a player to step through."""
+    return any(not isinstance(each, Prediction) and each is not _STEPS for each in lesson.widgets)

@@ -1,6 +1,6 @@
 """The lessons in JupyterLab, in a real browser.
 
-Each notebook runs from top to bottom, then each widget is operated in both themes.
+Each notebook runs from top to bottom, then each widget is operated once per theme.
 `interactions.py` lists the expected results.
 """
 
@@ -11,7 +11,7 @@ from typing import assert_never
 import pytest
 
 from kvcore.lessons import notebooks, number
-from tests.browser.interactions import LESSONS, Click, Controls, Prediction, Rerun
+from tests.browser.interactions import LESSONS, Click, Controls, Prediction, Rerun, has_own_controls
 from tests.support.require import require_for
 from tests.support.wait import PAGE_S
 
@@ -24,8 +24,17 @@ BROKEN = re.compile(
 DONE = "==="
 
 
-@pytest.mark.parametrize("notebook", notebooks(), ids=lambda path: path.stem)
-def test_lesson_runs_and_widgets_work_in_both_themes(notebook, lab, screenshots):
+def list_runs():
+    """Every CI run has the lessons with controls of their own, in the light theme."""
+    for path in notebooks():
+        row = LESSONS.get(number(path))
+        if row is None or has_own_controls(row):
+            yield pytest.param(path, ["light"], id=f"{path.stem}-light")
+        yield pytest.param(path, ["light", "dark"], id=path.stem, marks=pytest.mark.repeat)
+
+
+@pytest.mark.parametrize(("notebook", "themes"), list(list_runs()))
+def test_lesson_runs_and_widgets_work(notebook, themes, lab, screenshots):
     require_for(notebook)
     name = number(notebook)
     row = LESSONS.get(name)
@@ -37,7 +46,7 @@ def test_lesson_runs_and_widgets_work_in_both_themes(notebook, lab, screenshots)
         lab.run_again(begins)
     places = lab.widgets()
     assert len(places) == len(row.widgets), "each widget has a row, each row a widget"
-    for theme in ("light", "dark"):
+    for theme in themes:
         lab.theme(theme)
         operate_widgets(lab, row.widgets, places, theme)
         for figure in lab.page.locator(".jp-OutputArea svg[role=img]:not(.kv-still *)").all()[:1]:

@@ -168,6 +168,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     page.get_by_role("row", name="00a ✓ passed").last.wait_for(state="attached")
 
 
+@pytest.mark.repeat
 @pytest.mark.parametrize(
     "notebook",
     notebooks() if IS_ONLINE else [find_lesson("playground")],
@@ -181,7 +182,7 @@ def test_a_notebook_runs_in_jupyterlite(site, page, notebook, record_property):
     record_property(SKIPPED_CELLS, len(skipped))
     for cell_id in skipped:
         lab.js("cells.find(cell => cell.id === given).setSource('');", cell_id)
-    lab.run("from kvcore.lab import long_cells\nlong_cells.ASK_SECONDS = float('inf')")
+    lab.run("from kvcore.lab.jupyterlite import long_cells\nlong_cells.ASK_SECONDS = float('inf')")
     lab.run_all()
     assert lab.errors() == []
     assert lab.run(EXPERIMENT) == "True\n"
@@ -220,6 +221,7 @@ def test_reports_python_loading_and_load_failure(site, page):
     page.get_by_text("Python is loading").wait_for(state="detached")
 
 
+@pytest.mark.repeat
 def test_a_lesson_runs_in_firefox(site):
     require("firefox")
     _, base = site

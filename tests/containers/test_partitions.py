@@ -159,7 +159,7 @@ EXPECTED = [
 ]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="module", autouse=True)  # its sockets stay open during every test
 def nats_story(engine: None) -> Iterator[Future[PartitionTranscript] | None]:
     """Run the scenario on nats-server in the background, because its timeouts take 30 seconds."""
     with ThreadPoolExecutor(1) as pool:
@@ -167,12 +167,10 @@ def nats_story(engine: None) -> Iterator[Future[PartitionTranscript] | None]:
         yield pool.submit(run_on_image, "nats", auxiliary=True) if is_here else None
 
 
-@pytest.mark.usefixtures("engine", "nats_story")
 def test_isolated_leader_rejects_writes_while_majority_continues() -> None:
     assert run_on_image("kvcore").lines == EXPECTED
 
 
-@pytest.mark.usefixtures("engine")
 def test_every_put_is_acked_without_partition() -> None:
     transcript = run_on_image("kvcore", cut=False)
     assert len(transcript.acked) == MINORITY_PUTS + 3
@@ -183,7 +181,6 @@ def test_every_put_is_acked_without_partition() -> None:
     assert transcript.lines[-1] == "acked and not there: 0"
 
 
-@pytest.mark.usefixtures("engine")
 def test_detects_commit_without_quorum() -> None:
     client = connect()
     try:

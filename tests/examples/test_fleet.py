@@ -39,7 +39,9 @@ INVALID = {
 }
 
 
-@pytest.fixture(scope="module", params=["processes", "nats-processes"])
+@pytest.fixture(
+    scope="module", params=["processes", pytest.param("nats-processes", marks=pytest.mark.repeat)]
+)
 def example(request, tmp_path_factory):
     if request.param == "nats-processes":
         require("go")

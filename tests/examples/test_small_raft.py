@@ -88,7 +88,7 @@ def test_reads_lost_in_partition_do_not_delay_reelected_leader():
 
 
 @pytest.mark.parametrize("consensus", [SmallRaft, KvcoreRaft])
-@pytest.mark.parametrize("seed", seeds(0, slow=6))
+@pytest.mark.parametrize("seed", seeds(0, slow=1, repeat=6))
 def test_fault_run_has_no_violation(seed, consensus):
     outcome = fault_run(seed, FaultRunConfig(consensus=consensus))
     assert not outcome.violations, str(outcome)

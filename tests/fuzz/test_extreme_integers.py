@@ -134,7 +134,7 @@ def connect(servers):
     return conn
 
 
-@pytest.mark.parametrize("seed", seeds(0, slow=10, soak=300))
+@pytest.mark.parametrize("seed", seeds(0, slow=4, repeat=10, soak=300))
 def test_cluster_survives_extreme_numbers_and_a_restart(seed):
     servers, requests = ClusterHarness(3, seed=seed), ExtremeRequests(seed)
     conn = connect(servers)

@@ -50,7 +50,7 @@ def replicas_agree(seed):
     return contents(records[0]) == contents(records[1])
 
 
-@pytest.mark.parametrize("seed", seeds(10, slow=100, soak=3000))
+@pytest.mark.parametrize("seed", seeds(10, slow=30, repeat=100, soak=3000))
 def test_restarted_replica_matches_uninterrupted_replica(seed):
     assert replicas_agree(seed)
 

@@ -99,7 +99,7 @@ def test_polling_raft_implementation_passes():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("place", [0, 1])
+@pytest.mark.parametrize("place", [0, pytest.param(1, marks=pytest.mark.repeat)])
 def test_solutions_pass_fault_runs(place):
     answer = right_answers("b5a")[place].parts["MyRaft"]
     assert run_next_seeds(answer, 12) is None

@@ -1,7 +1,5 @@
 """Every exercise detects its stub, accepts its solutions and rejects its wrong answers."""
 
-import sys
-
 import pytest
 
 from kvcore.lab.checks import sandbox
@@ -49,18 +47,20 @@ def test_first_solution_passes(lesson):
     assert [str(grade) for grade in grades if not grade.ok] == []
 
 
-SEED_COUNT = 3 if sys.platform == "emscripten" else 12  # Pyodide is slower
-MAX_SEEDS = {"15": 12}  # fewer seeds, because each simulates a day of twenty services
-
-
+@pytest.mark.slow
 @each_lesson
 @pytest.mark.parametrize(
     "seeds",
-    [pytest.param(SEED_COUNT, marks=pytest.mark.slow), pytest.param(50, marks=pytest.mark.soak)],
+    [
+        pytest.param([2], id="one seed"),
+        pytest.param([1, *range(3, 13)], id="more seeds", marks=pytest.mark.repeat),
+        pytest.param(range(13, 51), id="many seeds", marks=pytest.mark.soak),
+    ],
 )
 def test_all_solutions_pass(lesson, seeds):
     name = number(lesson)
-    grades = grading.grade_right(name, range(1, min(seeds, MAX_SEEDS.get(name, seeds)) + 1))
+    # In lesson 15, each seed simulates a day of twenty services.
+    grades = grading.grade_right(name, seeds[:11] if name == "15" else seeds)
     assert grades
     assert [str(grade) for grade in grades if not grade.ok] == []
 

@@ -18,7 +18,7 @@ SEEDS_COUNT = 20
 HARMLESS = [name for name, change in CHANGES.items() if not change.is_bug]
 
 
-@pytest.mark.parametrize("seed", seeds(0, slow=10, soak=200))
+@pytest.mark.parametrize("seed", seeds(0, slow=3, repeat=10, soak=200))
 @pytest.mark.parametrize("faults", FAULTS)
 def test_no_violations_under_faults(seed, faults):
     run = run_with_faults(seed, faults)

@@ -5,11 +5,11 @@ import sys
 
 import pytest
 
-from kvcore.lessons import notebooks
 from tests.sim.test_determinism import SCRIPT
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
 from tests.support.pyodide import run_in_pyodide, run_lesson_in_pyodide, run_tests_in_pyodide
 from tests.support.require import ROOT, require
+from tests.support.seeds import sample_notebooks
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +19,7 @@ def needs():
     require("pyodide")
 
 
-@pytest.mark.parametrize("lesson", notebooks(), ids=lambda path: path.stem)
+@pytest.mark.parametrize("lesson", sample_notebooks("01", "05"))
 def test_each_lesson_runs_to_its_end(lesson, record_property):
     """This also shows that no other cell depends on an analysis cell."""
     skipped = find_analysis_cells(lesson)
@@ -30,11 +30,12 @@ def test_each_lesson_runs_to_its_end(lesson, record_property):
 @pytest.mark.parametrize(
     "numbers",
     [
-        "00 or 01 or 02 or 03 or 08",
-        "09 or 04 or 05 or 14",
-        "06 or 07 or 10",
-        "11 or 12 or 16 or build",
-        "13",
+        "01 or 05",
+        pytest.param("00 or 02 or 03 or 08", marks=pytest.mark.repeat),
+        pytest.param("09 or 04 or 14", marks=pytest.mark.repeat),
+        pytest.param("06 or 07 or 10", marks=pytest.mark.repeat),
+        pytest.param("11 or 12 or 16 or build", marks=pytest.mark.repeat),
+        pytest.param("13", marks=pytest.mark.repeat),
         pytest.param("15", marks=pytest.mark.soak),  # two minutes
     ],
 )
@@ -43,7 +44,7 @@ def test_each_answer_gets_the_same_verdict_and_hint(numbers):
     output = run_tests_in_pyodide(
         "tests/lessons/test_exercises.py",
         "-m",
-        "not soak",
+        "not soak and not repeat",
         "-k",
         f"(answer or all_solutions or leaks) and ({chosen})",
         "-rp",

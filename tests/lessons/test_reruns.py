@@ -14,7 +14,8 @@ from kvcore.lab.predictions import UNEXPLAINED, outcomes
 from kvcore.lessons import number
 from tests.lessons.test_structure import NOTEBOOKS, cells
 from tests.support.notebook import run
-from tests.support.require import need_of
+from tests.support.require import require_for
+from tests.support.seeds import sample_notebooks
 
 each_lesson = pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda p: p.stem)
 SEED = re.compile(r"(Cluster\.\w+\([^#\n]*\bseed=)\d+(?!.*#.*\bseed\b)")
@@ -34,30 +35,17 @@ def problems(notebook):
 
 
 @pytest.mark.slow
-@each_lesson
+@pytest.mark.parametrize("path", sample_notebooks("02", "03", serial_if_real=True))
 @pytest.mark.parametrize("seed", [2, *(pytest.param(n, marks=pytest.mark.soak) for n in (3, 4, 5))])
-def test_the_text_holds_with_another_seed(path, seed):
-    notebook = nbformat.read(path, as_version=4)
-    for cell in notebook.cells:
-        if cell.cell_type == "code":
-            cell.source = SEED.sub(rf"\g<1>{seed}", cell.source)
-    assert problems(run(notebook)) == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "path",
-    [pytest.param(path, marks=[pytest.mark.serial] if need_of(path) else []) for path in NOTEBOOKS],
-    ids=lambda path: path.stem,
-)
-def test_a_cell_can_run_twice(path):
+def test_the_text_holds_with_another_seed_and_every_cell_run_twice(path, seed):
+    require_for(path)
     notebook = nbformat.read(path, as_version=4)
     twice = []
     for cell in notebook.cells:
         twice.append(cell)
         if cell.cell_type == "code":
-            again = nbformat.v4.new_code_cell(cell.source, id=f"{cell.id}-again")
-            twice.append(again)
+            cell.source = SEED.sub(rf"\g<1>{seed}", cell.source)
+            twice.append(nbformat.v4.new_code_cell(cell.source, id=f"{cell.id}-again"))
     notebook.cells = twice
     assert problems(run(notebook)) == []
 

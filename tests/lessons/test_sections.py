@@ -7,10 +7,11 @@ import pytest
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook
 
 from tests.lessons.test_reruns import problems
-from tests.lessons.test_structure import NOTEBOOKS, each_notebook, read, tags
+from tests.lessons.test_structure import each_notebook, read, tags
 from tests.support.notebook import run
-from tests.support.require import need_of, require_for
+from tests.support.require import require_for
 from tests.support.sections import SETUP, find_bound_names, find_inputs, split_sections
+from tests.support.seeds import sample_notebooks
 
 BUILTINS = {*dir(builtins), "display"}
 # The current cluster and its clients, which a section may replace with new ones.
@@ -95,11 +96,7 @@ def is_stub_and_check(cells):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "path",
-    [pytest.param(path, marks=[pytest.mark.serial] if need_of(path) else []) for path in NOTEBOOKS],
-    ids=lambda path: path.stem,
-)
+@pytest.mark.parametrize("path", sample_notebooks("02", serial_if_real=True))
 def test_each_section_runs_after_setup_alone(path):
     require_for(path)
     notebook = read(path)

@@ -161,7 +161,7 @@ class Schedule:
             assert other.config == stream.config
 
 
-@pytest.mark.parametrize("seed", seeds(4, slow=30, soak=200))
+@pytest.mark.parametrize("seed", seeds(4, slow=10, repeat=30, soak=200))
 def test_incremental_operations_survive_random_interleaving(seed):
     schedule = Schedule(f"{seed // 20}/{seed % 20}")
     for _ in range(60):

@@ -100,7 +100,7 @@ class FaultInjectionRun(ClusterHarness):
         return [pair for span in keys.machine_spans(group.gid) for pair in store.scan(*span)]
 
 
-@pytest.mark.parametrize("seed", seeds(1, slow=30, soak=1000))
+@pytest.mark.parametrize("seed", seeds(1, slow=8, repeat=30, soak=1000))
 def test_replicas_converge_after_reconfiguration_under_faults(seed, monkeypatch):
     if seed % 2:
         monkeypatch.setattr(limits, "LOG_KEPT_COUNT", 4)

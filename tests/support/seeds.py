@@ -1,26 +1,41 @@
-"""Seeds as test parameters: few in the fast suite, more in the full one, many in a soak.
+"""Seeds and lessons as test parameters: a few in each CI run, and the others in `make soak`.
 
 `make soak SEEDS=200-1200` runs the fault-injection tests with these seeds and nothing else.
 """
 
 import os
+from pathlib import Path
 
 import pytest
 
-
-def seeds(quick: int, *, slow: int = 0, soak: int = 0) -> list:
-    """Return seeds: unmarked below `quick`, then marked `slow` and `soak` up to those bounds."""
-    slow_seeds = [pytest.param(seed, marks=pytest.mark.slow) for seed in range(quick, slow)]
-    soak_seeds = [
-        pytest.param(seed, marks=pytest.mark.soak) for seed in range(max(quick, slow), soak)
-    ]
-    return [*range(quick), *slow_seeds, *soak_seeds]
+from kvcore.lessons import notebooks, number
+from tests.support.require import need_of
 
 
-def fault_run_seeds(quick: int, *, slow: int) -> list:
+def seeds(quick: int, *, slow: int = 0, repeat: int = 0, soak: int = 0) -> list:
+    """Return seeds: unmarked below `quick`, then with each mark up to its bound."""
+    params: list = list(range(quick))
+    for mark, end in (("slow", slow), ("repeat", repeat), ("soak", soak)):
+        marks = [pytest.mark.slow, getattr(pytest.mark, mark)]
+        params += [pytest.param(seed, marks=marks) for seed in range(len(params), end)]
+    return params
+
+
+def fault_run_seeds(quick: int, *, slow: int, repeat: int) -> list:
     """Like `seeds`, but a range in `KVCORE_SEEDS`, such as 200-1200, replaces them (as `soak`)."""
     seed_range = os.environ.get("KVCORE_SEEDS", "")
     if not seed_range:
-        return seeds(quick, slow=slow)
+        return seeds(quick, slow=slow, repeat=repeat)
     first, _, end = seed_range.partition("-")
     return [pytest.param(seed, marks=pytest.mark.soak) for seed in range(int(first), int(end))]
+
+
+def sample_notebooks(*numbers: str, serial_if_real: bool = False) -> list:
+    """Return all notebooks, marked `repeat` except for the lessons with these numbers."""
+    assert set(numbers) <= set(map(number, notebooks())), "a lesson was renumbered"
+
+    def choose_marks(path: Path) -> list[pytest.MarkDecorator]:
+        repeat = [] if number(path) in numbers else [pytest.mark.repeat]
+        return [*repeat, pytest.mark.serial] if serial_if_real and need_of(path) else repeat
+
+    return [pytest.param(path, id=path.stem, marks=choose_marks(path)) for path in notebooks()]

@@ -28,7 +28,9 @@ def project(tmp_path):
     return shutil.copytree(Path(__file__).with_name("third_party"), tmp_path / "project")
 
 
-@pytest.mark.parametrize("file", ["kv_lock.py", "natspy.py"])
+@pytest.mark.parametrize(
+    "file", ["kv_lock.py", pytest.param("natspy.py", marks=pytest.mark.repeat)]
+)
 def test_finds_and_shrinks_endless_wait_for_expired_lock(environment, project, file):
     output = environment.run(f"pytest {file}", cwd=project, exit_code=1)
     assert "bucket is empty: True; a marker wakes the workers: True" in output, output

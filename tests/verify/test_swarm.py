@@ -17,7 +17,7 @@ from tests.support.seeds import fault_run_seeds
 DETECTION_SEEDS = 200
 
 
-@pytest.mark.parametrize("seed", fault_run_seeds(0, slow=40))
+@pytest.mark.parametrize("seed", fault_run_seeds(0, slow=6, repeat=40))
 def test_swarm_run_has_no_violation(run_faults, seed):
     outcome = run_faults(seed, draw_config(seed))
     assert outcome.violations == [], str(outcome)

@@ -1,0 +1,36 @@
+# Runs make with nats-server, Docker, Node and the browsers. A test fails if its tool is missing.
+name: with tools
+on:
+  workflow_call:
+    inputs:
+      make-args:
+        description: The target and variables to pass to make
+        type: string
+        required: true
+      minutes:
+        description: The time limit
+        type: number
+        required: true
+permissions:
+  contents: read
+jobs:
+  make:
+    runs-on: ubuntu-latest
+    timeout-minutes: ${{ inputs.minutes }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"   # the minimum for nats-core
+      - uses: actions/setup-go@v5
+        with:
+          go-version: ">=1.25"
+      - uses: actions/setup-node@v4
+        with:
+          node-version: "22"
+      - run: sudo apt-get update && sudo apt-get install -y chromium strace && pip install uv
+      - run: make ${{ inputs.make-args }}
+        env:
+          KVCORE_REQUIRE: go,browser,strace,node,rocksdb,docker,newer-python
