@@ -26,7 +26,7 @@ jobs:
           node-version: "22"
       - run: pip install uv && make site
       - name: Run every notebook in the browser, with pandas and matplotlib from Pyodide's CDN
-        run: .venv/bin/python -m pytest tests/browser/test_site.py -m browser -k runs_in_jupyterlite
+        run: .venv/bin/python -m pytest tests/browser/test_site.py -k runs_in_jupyterlite
         env:
           KVCORE_ONLINE: "1"
           KVCORE_REQUIRE: browser,node

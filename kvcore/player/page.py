@@ -42,7 +42,7 @@ def bundle_styles() -> str:
 
 def render_page(recording: dict[str, Any], title: str) -> str:
     """Render a standalone HTML page from the result of `Recording.part()`."""
-    text = json.dumps(recording, ensure_ascii=False, separators=(",", ":"))
+    text = json.dumps(recording, separators=(",", ":"))
     safe = text.replace("<", "\\u003c")  # so that no value can close the script element
     return _PAGE.format(
         title=escape(title), style=bundle_styles(), recording=safe, script=bundle_scripts()

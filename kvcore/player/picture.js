@@ -83,7 +83,8 @@ class Picture {
     const last = dictionary();
     for (const [number, { client }] of Object.entries(operations)) last[client] = Math.max(last[client] ?? 0, number);
     const rank = (name) => (this.processFaults(name) ? 2 : Number(name in processes));
-    const latest = Object.keys(clients).sort((a, b) => rank(b) - rank(a) || last[b] - last[a]);
+    const drawable = Object.keys(clients).filter((name) => !this.playback.recording.servers.includes(name)); // a name has one place
+    const latest = drawable.sort((a, b) => rank(b) - rank(a) || last[b] - last[a]);
     const shown = latest.slice(0, Math.max(1, Math.floor(this.sceneWidth / CLIENT_WIDTH)));
     this.hiddenClients = latest.length - shown.length;
     const left = (name) => (name in processes ? -1 : (this.places?.[clients[name].server]?.x ?? 0));
@@ -295,7 +296,8 @@ class Picture {
     const titles = rows.map((name, row) => {
       const replica = this.replicas[name];
       const top = row * ROW_HEIGHT + 4;
-      for (let index = first; index < first + fits; index += 1) {
+      for (let column = 0; column < fits; column += 1) {
+        const index = first + column;
         const x = index * wide;
         const term = replica.log?.[index];
         const truncatedTerm = replica.truncated?.[index];

@@ -1,26 +1,25 @@
 """What `player` shows for real servers, which have no trace to animate."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from html import escape
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from nats.aio.client import Client
 from nats.errors import Error as NatsError
 
 from kvcore.cluster import NotSupportedError
+from kvcore.cluster.blocking import raise_interrupts
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.replicas import INTERNAL_CLIENT, fetch_bucket_names, fetch_replicas
+from kvcore.sim.runtime.runner import outside_event_loop
 from kvcore.viz.figure import Table
 from kvcore.viz.palette import stylesheet
 
 _NEEDS_SIMULATOR = "The animation needs the simulator: open the cluster with Cluster.sim()."
-_ERRORS = (NatsError, OSError, RuntimeError)
-
-BucketStates: TypeAlias = dict[str, dict[str, str]]  # by bucket and server; empty without a leader
+_ONE_ATTEMPT = {"allow_reconnect": False, "max_reconnect_attempts": 1, "reconnect_time_wait": 0}
 
 
 class ReplicaTable:
@@ -29,22 +28,24 @@ class ReplicaTable:
     def __init__(self, cluster: RealCluster, bucket: str = "") -> None:
         if cluster.is_closed:
             raise ValueError("this cluster is closed: open it again")
-        with ThreadPoolExecutor(1) as thread:  # the caller blocks the kernel's event loop
-            states = thread.submit(asyncio.run, _fetch_states(cluster, bucket)).result()
-        statuses = {card.name: card.status for card in cluster.servers}
-        servers = {server for replicas in states.values() for server in replicas}
-        servers |= {name for name, status in statuses.items() if status != "elsewhere"}
+        survey = _Survey(bucket, cluster.login)
+        urls = [card.url for card in cluster.servers if card.status in ("up", "elsewhere")]
+        real_loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        with outside_event_loop(), raise_interrupts(), real_loop:  # a cell's loop is running
+            real_loop.run(survey.ask_servers(urls))
+        states = survey.states
+        statuses = {
+            card.name: card.status for card in cluster.servers if card.status != "elsewhere"
+        }
+        servers = sorted({*statuses, *(name for replicas in states.values() for name in replicas)})
         self._table = Table(
             ("server", "state", *(f"replica of {name}" for name in states)),
             tuple(
                 (name, statuses.get(name, "unknown"), *(of.get(name, "") for of in states.values()))
-                for name in sorted(servers)
+                for name in servers
             ),
         )
-        problems = [f"No leader answers for {name}." for name, of in states.items() if not of]
-        if not states:
-            problems.append("No server reports a bucket.")
-        self._note = " ".join([*problems, _NEEDS_SIMULATOR])
+        self._note = " ".join([*survey.describe_gaps(), _NEEDS_SIMULATOR])
 
     def save(self, _path: str | Path, _title: str = "") -> None:
         """Raise NotSupportedError, because there is no recording to save."""
@@ -58,21 +59,49 @@ class ReplicaTable:
         return f'<div class="kv"><style>{stylesheet()}</style>{content}</div>'
 
 
-async def _fetch_states(cluster: RealCluster, bucket: str) -> BucketStates:
-    """Ask one server after another, since one on the minority side knows of no leader."""
-    states: BucketStates = {bucket: {}} if bucket else {}
-    for url in [card.url for card in cluster.servers if card.status in ("up", "elsewhere")]:
-        with suppress(*_ERRORS):
-            async with _connect(url, cluster.login) as client:
-                for name in list(states) or await fetch_bucket_names(client):
-                    states.setdefault(name, {})
-                    with suppress(*_ERRORS):
-                        replicas = await fetch_replicas(client, name)
-                        if any(replica.is_leader for replica in replicas):
-                            states[name] = {each.server: each.state for each in replicas}
-                if all(states.values()):
-                    break
-    return states
+class _Survey:
+    """The replicas' states as the servers report them, and the reason for any gaps."""
+
+    def __init__(self, bucket: str, login: dict[str, Any]) -> None:
+        self.states: dict[str, dict[str, str]] = {bucket: {}} if bucket else {}  # by bucket, server
+        self._login = login
+        self._has_names = bool(bucket)
+        self._error = "no server is running"
+
+    async def ask_servers(self, urls: list[str]) -> None:
+        """Ask one server after another, since one on the minority side knows of no leader."""
+        for url in urls:
+            with self._record_error():
+                async with _connect(url, self._login) as client:
+                    await self._ask(client)
+            if self._has_names and all(self.states.values()):
+                return
+
+    async def _ask(self, client: Client) -> None:
+        if not self._has_names:
+            self.states = {name: {} for name in await fetch_bucket_names(client)}
+            self._has_names = True
+        for name in [name for name, replicas in self.states.items() if not replicas]:
+            with self._record_error():
+                replicas = await fetch_replicas(client, name)
+                if not any(replica.is_leader for replica in replicas):
+                    raise RuntimeError("it has no leader")
+                self.states[name] = {replica.server: replica.state for replica in replicas}
+
+    @contextmanager
+    def _record_error(self) -> Iterator[None]:
+        try:
+            yield
+        except (NatsError, OSError, RuntimeError) as error:
+            self._error = str(error) or type(error).__name__
+
+    def describe_gaps(self) -> list[str]:
+        """Return a sentence about the replicas that are not shown, if there are any."""
+        if not self._has_names:
+            return [f"The list of buckets is unavailable ({self._error})."]
+        if missing := [name for name, replicas in self.states.items() if not replicas]:
+            return [f"The replicas of {', '.join(missing)} are unknown ({self._error})."]
+        return [] if self.states else ["There are no buckets yet."]
 
 
 @asynccontextmanager
@@ -80,7 +109,7 @@ async def _connect(url: str, login: dict[str, Any]) -> AsyncIterator[Client]:
     client = Client()
     try:
         await client.connect(
-            url, name=INTERNAL_CLIENT, allow_reconnect=False, error_cb=_ignore_error, **login
+            url, name=INTERNAL_CLIENT, error_cb=_ignore_error, **_ONE_ATTEMPT, **login
         )
         yield client
     finally:

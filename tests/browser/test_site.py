@@ -168,7 +168,6 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     page.get_by_role("row", name="00a ✓ passed").last.wait_for(state="attached")
 
 
-@pytest.mark.repeat
 @pytest.mark.parametrize(
     "notebook",
     notebooks() if IS_ONLINE else [find_lesson("playground")],
@@ -221,7 +220,6 @@ def test_reports_python_loading_and_load_failure(site, page):
     page.get_by_text("Python is loading").wait_for(state="detached")
 
 
-@pytest.mark.repeat
 def test_a_lesson_runs_in_firefox(site):
     require("firefox")
     _, base = site

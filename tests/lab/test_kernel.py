@@ -273,6 +273,29 @@ for count in range(9):
     assert simulation.run(LOOP).error == ""
 
 
+def test_a_second_interrupt_stops_the_cleanup_of_the_previous_cluster(kernel):
+    reply = kernel.run("""
+import signal
+
+async def block_on_close():
+    try:
+        await asyncio.sleep(60)
+    finally:
+        for count in range(9):
+            signal.raise_signal(signal.SIGINT)
+            counted.append(count)
+
+counted = []
+for number in range(3):
+    cluster = Cluster.sim()
+    if number == 0:
+        task = asyncio.create_task(block_on_close())
+    await asyncio.sleep(1)
+""")
+    assert reply.error == "KeyboardInterrupt"
+    assert kernel.run("counted").result == "[0]"
+
+
 def test_an_interrupted_sweep_assigns_its_finished_rows(simulation):
     reply = simulation.run("""
 import signal

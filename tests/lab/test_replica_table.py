@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import socket
 from functools import partial
 from unittest.mock import AsyncMock
 
@@ -21,7 +22,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 def test_table_shows_the_leader_of_the_majority(tmp_path):
     async def main():
         cluster = Cluster.processes(3)
-        assert "No server reports a bucket." in repr(player(cluster))
+        await asyncio.to_thread(eventually, lambda: "no buckets yet" in repr(player(cluster)))
         js = (await cluster.connect()).jetstream(timeout=HANG_S)
         await retry_until_available(partial(js.create_key_value, bucket="b", replicas=3))
         await cluster.move_leader("b", "n1")
@@ -32,7 +33,7 @@ def test_table_shows_the_leader_of_the_majority(tmp_path):
         )
         assert "replica of b" in repr(player(cluster))
         assert repr(player(cluster, "typo")).endswith(
-            "No leader answers for typo. "
+            "The replicas of typo are unknown (stream not found). "
             "The animation needs the simulator: open the cluster with Cluster.sim()."
         )
         with pytest.raises(NotSupportedError, match="needs the simulator"):
@@ -56,6 +57,22 @@ def test_table_escapes_a_server_name_from_the_network():
         assert "<img" not in shown._repr_html_()
 
     run(main)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_listening", [False, True], ids=["refused", "silent"])
+def test_table_explains_an_unreachable_server(is_listening):
+    async def main():
+        with socket.socket() as server:
+            server.bind(("127.0.0.1", 0))
+            if is_listening:
+                server.listen()
+            url = f"nats://ann:secret@127.0.0.1:{server.getsockname()[1]}"
+            return repr(player(Cluster.nats(url)))
+
+    text = run(main)
+    assert "The list of buckets is unavailable (" in text
+    assert "secret" not in text
 
 
 @pytest.mark.parametrize(

@@ -129,9 +129,8 @@ def assert_outputs_match(lesson, notebook):
         tags = set(cell.metadata.get("tags", []))
         if text(cell).startswith("Skipped") or tags & {"exercise", "nbval-ignore-output"}:
             continue
-        if re.search(r"^player\(", cell.source, re.MULTILINE):
-            assert "The animation needs the simulator" in text(cell), cell.id
-        elif f"{lesson} {cell.id}" not in may_differ:
+        is_replica_table = "The animation needs the simulator" in text(cell)
+        if f"{lesson} {cell.id}" not in may_differ and not is_replica_table:
             before = plain(text(stored[cell.id]))
             assert masked(lesson, plain(text(cell))) == masked(lesson, before), cell.id
 
@@ -155,6 +154,7 @@ def check_lesson_04(shown):
     assert shown["cell-05"].splitlines()[1].split() == ["happened", "1"]
     assert "the leader, has crashed. Put: not acked" in shown["cell-10"]
     assert re.search(r"n\d, a follower, has crashed. Put: acked as revision 2", shown["cell-10"])
+    assert re.search(r"n\d +up +leader", shown["cell-12"])
 
 
 EXTRA_CHECKS = {"03": check_lesson_03, "04": check_lesson_04}

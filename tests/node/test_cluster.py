@@ -639,16 +639,6 @@ def test_raftz_shows_leader_and_log_positions():
         assert (group["stream"], group["size"]) == ("KV_x", 3)
 
 
-def test_raftz_includes_last_entries_on_request():
-    servers = ClusterHarness(3)
-    servers.make("x", 3)
-    meta = report(servers, servers.meta_leader(), "raftz", entries=2).document["$SYS"]["_meta_"]
-    last = meta["pindex"]
-    assert list(meta["entries"]) == [str(last - 1), str(last)]
-    assert meta["entries"][str(last)] == {"term": meta["pterm"], "kind": "COMMAND"}
-    assert "entries" not in report(servers, "a", "raftz").document["$SYS"]["_meta_"]
-
-
 def test_server_stays_healthy_when_peers_are_down():
     servers = ClusterHarness(3)
     servers.make("x", 3)

@@ -93,6 +93,8 @@ class Handoff(Generic[T]):
         __tracebackhide__ = True
 
         def interrupt(*_details: object) -> None:
+            if self._is_interrupted:  # cleanup code of the previous cluster may be blocking
+                raise KeyboardInterrupt
             self._is_interrupted = True
             if on_cancel is not None:
                 on_cancel(KeyboardInterrupt())
