@@ -5,7 +5,7 @@ import os
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from random import SystemRandom
 from typing import Any
@@ -40,18 +40,30 @@ def free_ports(count: int) -> list[int]:
     """
     ports: list[int] = []
     candidates = _shuffle_ports()
-    with ExitStack() as sockets:
-        while len(ports) < count:
-            port = next(candidates, None)
-            if port is None:
-                raise OSError(
-                    f"cannot find {count} free ports between {_PORTS.start} and {_PORTS.stop}"
-                )
-            with suppress(OSError):
-                sockets.enter_context(socket.create_server(("127.0.0.1", port)))
-                _allocated_ports[port] = None
-                ports.append(port)
+    while len(ports) < count:
+        port = next(candidates, None)
+        if port is None:
+            raise OSError(
+                f"cannot find {count} free ports between {_PORTS.start} and {_PORTS.stop}"
+            )
+        with suppress(OSError):
+            _reserve_port(port)
+            _allocated_ports[port] = None
+            ports.append(port)
     return ports
+
+
+def _reserve_port(port: int) -> None:
+    """Leave a free port in TIME_WAIT, so that no other process picks it before the server starts.
+
+    For about a minute, only a socket with SO_REUSEADDR can bind it, as every server's does.
+    """
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", port))
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.listen()
+        with socket.create_connection(("127.0.0.1", port)):
+            listener.accept()[0].close()  # the side that closes first enters TIME_WAIT
 
 
 def _shuffle_ports() -> Iterator[int]:

@@ -1,7 +1,8 @@
 """Port allocation for servers that have not started yet."""
 
 import socket
-from contextlib import ExitStack
+
+import pytest
 
 from kvcore.cluster import programs
 
@@ -13,11 +14,8 @@ def test_ports_are_unique_and_below_ephemeral_range():
         assert max(given) < handed_out.getsockname()[1]
 
 
-def test_skips_ports_in_use(monkeypatch):
-    with ExitStack() as held:
-        taken = programs.free_ports(3)
-        for port in taken[:2]:
-            held.enter_context(socket.create_server(("127.0.0.1", port)))
-        monkeypatch.setattr(programs, "_allocated_ports", {})
-        monkeypatch.setattr(programs, "_shuffle_ports", lambda: iter(taken))
-        assert programs.free_ports(1) == taken[2:]
+def test_skips_ports_that_are_in_use_or_reserved_by_another_process(monkeypatch):
+    in_use, reserved = programs.free_ports(2)
+    monkeypatch.setattr(programs, "_shuffle_ports", lambda: iter([in_use, reserved]))
+    with socket.create_server(("127.0.0.1", in_use)), pytest.raises(OSError, match="cannot find"):
+        programs.free_ports(1)
