@@ -13,7 +13,13 @@ pytestmark = pytest.mark.slow
 OLDEST = re.search(r'"nats-py>=([\d.]+),<3"', (ROOT / "pyproject.toml").read_text())[1]
 
 
-@pytest.fixture(scope="module", params=[f"nats-py=={OLDEST}", "nats-py"], ids=["oldest", "newest"])
+@pytest.fixture(
+    scope="module",
+    params=[
+        pytest.param(f"nats-py=={OLDEST}", id="oldest"),
+        pytest.param("nats-py", id="newest", marks=pytest.mark.repeat),
+    ],
+)
 def environment(request, tmp_path_factory):
     return VirtualEnvironment(tmp_path_factory.mktemp("env"), ".", "pytest", request.param)
 

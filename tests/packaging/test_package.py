@@ -13,6 +13,7 @@ import nbformat
 import pytest
 
 from kvcore.lessons import find_lesson
+from tests.support.environments import VirtualEnvironment
 from tests.support.notebook import differences
 from tests.support.wait import HANG_S
 
@@ -98,10 +99,8 @@ def test_lab_without_the_course_extra_names_the_extra(installed, tmp_path):
 
 def test_lesson_and_check_run_from_the_wheel_outside_the_checkout(installed, tmp_path):
     (wheel,) = installed[1].parent.glob("kvcore-*.whl")
-    venv.create(tmp_path / "env")
+    VirtualEnvironment(tmp_path / "env", "-c", "scripts/constraints.txt", f"{wheel}[course]")
     programs = tmp_path / "env" / "bin"
-    pip = [installed[0] / "pip", "--python", programs / "python", "install", "-q", "--no-compile"]
-    run(*pip, "-c", ROOT / "scripts/constraints.txt", f"{wheel}[course]", cwd=tmp_path)
     run(programs / "kvcore", "lab", "mine", "--copy-only", cwd=tmp_path)
 
     original = find_lesson("03")

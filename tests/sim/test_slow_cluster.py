@@ -43,7 +43,10 @@ async def measure_failover(simulation):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("servers", "fault"), [(3, "crash"), (3, "restart"), (5, "power_cut")])
+@pytest.mark.parametrize(
+    ("servers", "fault"),
+    [(3, "crash"), (3, "restart"), pytest.param(5, "power_cut", marks=pytest.mark.repeat)],
+)
 @pytest.mark.parametrize(("disk", "link"), [(0.35, 0), (2, 0), (0, 0.35), (0, 2), (2, 2)])
 def test_leader_is_elected_and_stays(servers, fault, disk, link):
     async def scenario():

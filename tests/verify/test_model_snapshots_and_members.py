@@ -73,10 +73,11 @@ def test_raft_survives_snapshot_and_membership_changes():
     ],
     ids=["snapshot", "snapshot, late disks", "snapshot and members", "members", "in memory"],
 )
+@pytest.mark.parametrize("states", [25_000, pytest.param(100_000, marks=pytest.mark.repeat)])
 def test_raft_survives_large_search_of_snapshots_and_membership_changes(
-    start, driver, spares, bounds
+    start, driver, spares, bounds, states
 ):
-    assert search(start, replace(bounds, states=100_000), driver, spares) >= 80_000
+    assert search(start, replace(bounds, states=states), driver, spares) >= 0.8 * states
 
 
 def test_detects_vote_by_server_that_lost_its_log(monkeypatch):
