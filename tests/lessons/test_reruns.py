@@ -34,20 +34,33 @@ def problems(notebook):
     return found
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("path", sample_notebooks("02", "03", serial_if_real=True))
-@pytest.mark.parametrize("seed", [2, *(pytest.param(n, marks=pytest.mark.soak) for n in (3, 4, 5))])
-def test_the_text_holds_with_another_seed_and_every_cell_run_twice(path, seed):
+def read_with_seed(path, seed):
     require_for(path)
     notebook = nbformat.read(path, as_version=4)
+    for cell in notebook.cells:
+        if cell.cell_type == "code":
+            cell.source = SEED.sub(rf"\g<1>{seed}", cell.source)
+    return notebook
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", sample_notebooks("02", "03", serial_if_real=True))
+def test_the_text_holds_with_another_seed_and_every_cell_run_twice(path):
+    notebook = read_with_seed(path, 2)
     twice = []
     for cell in notebook.cells:
         twice.append(cell)
         if cell.cell_type == "code":
-            cell.source = SEED.sub(rf"\g<1>{seed}", cell.source)
             twice.append(nbformat.v4.new_code_cell(cell.source, id=f"{cell.id}-again"))
     notebook.cells = twice
     assert problems(run(notebook)) == []
+
+
+@pytest.mark.soak
+@each_lesson
+@pytest.mark.parametrize("seed", [3, 4, 5])
+def test_the_text_holds_with_more_seeds(path, seed):
+    assert problems(run(read_with_seed(path, seed))) == []
 
 
 @each_lesson
