@@ -28,12 +28,12 @@ class ReplicaTable:
     def __init__(self, cluster: RealCluster, bucket: str = "") -> None:
         if cluster.is_closed:
             raise ValueError("this cluster is closed: open it again")
-        survey = _Survey(bucket, cluster.login)
+        query = _ReplicaQuery(bucket, cluster.login)
         urls = [card.url for card in cluster.servers if card.status in ("up", "elsewhere")]
         real_loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         with outside_event_loop(), raise_interrupts(), real_loop:  # a cell's loop is running
-            real_loop.run(survey.ask_servers(urls))
-        states = survey.states
+            real_loop.run(query.ask_servers(urls))
+        states = query.states
         statuses = {
             card.name: card.status for card in cluster.servers if card.status != "elsewhere"
         }
@@ -45,7 +45,7 @@ class ReplicaTable:
                 for name in servers
             ),
         )
-        self._note = " ".join([*survey.describe_gaps(), _NEEDS_SIMULATOR])
+        self._note = " ".join([*query.describe_gaps(), _NEEDS_SIMULATOR])
 
     def save(self, _path: str | Path, _title: str = "") -> None:
         """Raise NotSupportedError, because there is no recording to save."""
@@ -59,7 +59,7 @@ class ReplicaTable:
         return f'<div class="kv"><style>{stylesheet()}</style>{content}</div>'
 
 
-class _Survey:
+class _ReplicaQuery:
     """The replicas' states as the servers report them, and the reason for any gaps."""
 
     def __init__(self, bucket: str, login: dict[str, Any]) -> None:
