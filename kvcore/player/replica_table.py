@@ -47,7 +47,7 @@ class ReplicaTable:
         )
         self._note = " ".join([*query.describe_gaps(), _NEEDS_SIMULATOR])
 
-    def save(self, _path: str | Path, _title: str = "") -> None:
+    def save(self, path: str | Path, title: str = "") -> None:  # noqa: ARG002 - as in the players
         """Raise NotSupportedError, because there is no recording to save."""
         raise NotSupportedError(_NEEDS_SIMULATOR)
 
