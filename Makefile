@@ -24,11 +24,13 @@ unexport PYTHONDONTWRITEBYTECODE
 PYTEST := $(BIN)/python -m pytest -q --dist loadgroup $(PYTEST_ARGS)
 
 # Run the tests that match a marker expression. Slow tests often wait for a server or a browser, so
-# they get two workers per core. Load-sensitive ones follow alone; pytest exits with 5 if there are
-# none. The markers are defined in pyproject.toml.
+# they get two workers per core. Browser tests run separately, because Chromium aborts its requests
+# whenever a container test creates a network. Load-sensitive tests follow alone. pytest exits with
+# 5 if there are none. The markers are defined in pyproject.toml.
 WORKERS = $(shell expr 2 \* `getconf _NPROCESSORS_ONLN`)
 define run-marked
-@$(PYTEST) -n $(WORKERS) --maxprocesses 8 --durations 20 -m '($1) and not serial'
+@$(PYTEST) -n $(WORKERS) --maxprocesses 8 --durations 20 -m '($1) and not serial and not browser'
+@$(PYTEST) -n 3 --durations 10 -m '($1) and not serial and browser' || test $$? = 5
 @$(PYTEST) -n 0 -m '($1) and serial' || test $$? = 5
 endef
 
