@@ -75,6 +75,16 @@ def test_random_faults_are_shrunk_and_drawn(monkeypatch):
     assert "two leaders" in verdict.diagram().alt
 
 
+def test_diagram_shows_renewals_and_expiry():
+    answers = (OPTIONS, b_elector.elect_ignores_timeout)
+    picture = grade("13b", answers, timeout_factor=TIMEOUT_FACTOR).verdict.diagram()
+    *renewals, expiry = (row for row in picture.table.rows if row[-1].startswith("lease"))
+    assert float(expiry[0]) - float(renewals[-1][0]) == pytest.approx(election_tests.TTL_SECONDS)
+    assert f"lease expired at {expiry[0]} s" in picture.alt
+    assert ">lease expired<" in picture.svg
+    assert picture.svg.count(">◆<") == len(renewals) > 1
+
+
 async def spin(_kv, _name, _job):
     while True:
         pass

@@ -20,7 +20,7 @@ from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
 from kvcore.testing import Scenario, ScenarioFailure, find_failure, simulate
 from kvcourse.exercises.lesson13_leases import election_tests as tests
-from kvcourse.exercises.lesson13_leases.election_diagnosis import diagnose
+from kvcourse.exercises.lesson13_leases.election_diagnosis import diagnose, find_lease_events
 from kvcourse.exercises.lesson13_leases.job import Tenure
 from kvcourse.exercises.lesson13_leases.leadership_diagram import draw_leadership
 
@@ -134,7 +134,7 @@ def _report_failure(failure: ScenarioFailure, learner: Any) -> Verdict:
         seed=failure.seed,
         hint=diagnose(error, failure.result, learner[0]),
         trace=failure.format_run().splitlines(),
-        diagram=partial(draw_leadership, failure.result),
+        diagram=partial(draw_leadership, failure.result, list(find_lease_events(failure.result))),
     )
 
 

@@ -6,9 +6,10 @@ from typing import Any
 
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS
 from kvcore.player.call_text import describe
-from kvcore.sim.tracing.kv_protocol import parse_request
+from kvcore.sim.tracing.kv_protocol import parse_reply, parse_request
 from kvcore.structs import FrozenStruct
 from kvcore.testing import ScenarioResult
+from kvcore.testing.timeline import TimelineEntry
 from kvcourse.exercises.lesson13_leases.election_tests import (
     FAILOVER_SECONDS,
     TTL_SECONDS,
@@ -20,6 +21,7 @@ from kvcourse.exercises.lesson13_leases.election_tests import (
     TwoLeadersError,
 )
 from kvcourse.exercises.lesson13_leases.job import STARTED
+from kvcourse.exercises.lesson13_leases.leadership_diagram import EXPIRED, RENEWED
 
 _REMOVALS = ("delete", "purge")
 
@@ -29,6 +31,7 @@ class _Write(FrozenStruct):
     op: str
     outcome: str
     time: float  # of its arrival, or else of its sending; seconds since the cluster started
+    is_stored: bool  # even if the ack never reached the process
 
 
 def diagnose(error: ElectionError, run: ScenarioResult, bucket_options: Mapping[str, Any]) -> str:
@@ -54,13 +57,26 @@ def diagnose(error: ElectionError, run: ScenarioResult, bucket_options: Mapping[
     return _find_overwrite(run, writes) or _diagnose_renewals(error, run, writes)
 
 
+def find_lease_events(run: ScenarioResult) -> Iterator[TimelineEntry]:
+    """Yield each stored write of the lease, and its expiry if no write followed within the TTL."""
+    stored = sorted((w for w in _list_writes(run) if w.is_stored), key=lambda write: write.time)
+    ends = [*(write.time for write in stored), run.seconds][1:]
+    for write, end in zip(stored, ends, strict=True):
+        if write.op not in _REMOVALS:
+            yield TimelineEntry(write.time, "log", write.process, RENEWED)
+            if (expiry := write.time + TTL_SECONDS) <= end:
+                yield TimelineEntry(expiry, "log", write.process, EXPIRED)
+
+
 def _list_writes(run: ScenarioResult) -> Iterator[_Write]:
     for exchange in run.simulation.requests():
         request = parse_request(exchange.subject, exchange.headers, exchange.payload)
         if request and request.op != "get":
             outcome = describe(exchange).outcome
             seconds = ((exchange.arrived or exchange.sent) - SIMULATION_START_NS) / SECOND_NS
-            yield _Write(exchange.client, request.op, outcome, seconds)
+            reply = parse_reply(exchange.answer_headers, exchange.answer)
+            is_stored = exchange.answered is not None and reply.outcome == "ok"
+            yield _Write(exchange.client, request.op, outcome, seconds, is_stored)
 
 
 def _diagnose_no_leader(run: ScenarioResult, writes: Sequence[_Write]) -> str:

@@ -12,6 +12,7 @@ from kvcore.viz.svg import WIDTH, Canvas, Labels
 from kvcore.viz.text_width import width as text_width
 from kvcourse.exercises.lesson13_leases.job import STARTED, STOPPED
 
+RENEWED, EXPIRED = "lease acquired or renewed", "lease expired"
 _ENDS_JOB = (STOPPED, "killed", "crashed", "exited", "received SIGTERM")
 _FAULT_ENDS = {
     "paused": ("resumed", "killed"),
@@ -64,8 +65,8 @@ def _close_span(run: ScenarioResult, index: int, endings: Sequence[str], label: 
     return Span(first.source, first.time, next(ends, run.seconds + 0.1), label)
 
 
-def draw_leadership(run: ScenarioResult) -> Picture:
-    """Draw each process's tenures as leader, faults and writes, and any faulty servers."""
+def draw_leadership(run: ScenarioResult, lease_events: Sequence[TimelineEntry] = ()) -> Picture:
+    """Draw each process's tenures, faults, writes and lease events, and any faulty servers."""
     starts = [entry for entry in run.timeline if entry.kind == "process"]
     tenures, overlaps = find_tenures(run), find_overlaps(run)
     faults = list(_find_faults(run))
@@ -80,18 +81,22 @@ def draw_leadership(run: ScenarioResult) -> Picture:
         chart.draw_fault(fault)
     for write in writes:
         chart.draw_write(write)
+    for event in lease_events:
+        chart.draw_lease_event(event)
     title = "Who believed that it was the leader?"
     spans = sorted([*tenures, *faults, *overlaps], key=lambda span: span.start)
     alt = " ".join(f"{s.process}: {s.label} from {s.start:.1f} to {s.end:.1f} s." for s in spans)
     alt = alt or "No process started the job."
+    alt += "".join(f" {e.source}: {e.text} at {e.time:.1f} s." for e in lease_events)
     legend = "   ".join(f"{mark} {text}" for text, (mark, _) in _WRITE_MARKS.items())
-    svg = chart.render(title, alt, legend if writes else "")
-    return Picture(svg, alt, _tabulate(spans, writes))
+    lease_legend = f"◆ {RENEWED}" if lease_events else ""
+    svg = chart.render(title, alt, legend if writes else lease_legend)
+    return Picture(svg, alt, _tabulate(spans, [*writes, *lease_events]))
 
 
-def _tabulate(spans: Sequence[Span], writes: Sequence[TimelineEntry]) -> Table:
+def _tabulate(spans: Sequence[Span], events: Sequence[TimelineEntry]) -> Table:
     rows = [(span.start, f"{span.end:.1f}", span.process, span.label) for span in spans]
-    rows += [(write.time, "", write.source, write.text) for write in writes]
+    rows += [(event.time, "", event.source, event.text) for event in events]
     rows.sort(key=lambda row: row[0])
     columns = ("from (s)", "to (s)", "process", "event")
     return Table(columns, tuple((f"{start:.1f}", *rest) for start, *rest in rows))
@@ -138,6 +143,16 @@ class _LaneChart:
         mark, color = _WRITE_MARKS[write.text]
         x, y = self._to_x(write.time), self._lanes[write.source] + 13
         self._canvas.text(x, y, mark, f"bold {color}", text_anchor="middle")
+
+    def draw_lease_event(self, event: TimelineEntry) -> None:
+        x, top = self._to_x(event.time), self._lanes[event.source]
+        if event.text == RENEWED:
+            self._canvas.text(x, top + 22, "◆", "small", text_anchor="middle")
+            return
+        self._canvas.line(x, top + 4, x, top + 50, "lost-edge", stroke_width="2")
+        style = "small bold lost"
+        left = x - text_width(EXPIRED, style) - 4
+        self._labels.place(left, [top + 12, top + 59, top], EXPIRED, style)
 
     def render(self, title: str, alt: str, legend: str) -> str:
         canvas, y = self._canvas, self._bottom
