@@ -110,7 +110,7 @@ tools:
 	@sh scripts/tools.sh
 
 test: install-test
-	@$(PYTEST) -n auto $(if $(LESSON),course tests/lessons -k $(patsubst b%,build_%,$(LESSON))_ -m 'not slow and not soak')
+	@$(PYTEST) -n auto $(if $(LESSON),course tests/lessons -k $(patsubst x%,extra_%,$(patsubst b%,build_%,$(LESSON)))_ -m 'not slow and not soak')
 
 # CI runs `make test`, `make lint` and `make test-slow`.
 test-slow test-repeats soak: install-test $(LITE)/.installed tools

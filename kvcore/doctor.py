@@ -3,9 +3,9 @@
     PASS  Python           3.11.7
     FAIL  nats-py          missing: make lab installs it
 
-WARN affects only part of the course; FAIL means that a requirement is missing. `kvcore doctor` and
-`preflight` print the same report. The checks install nothing and send no data. They write one
-temporary file to measure fsync latency, which limits the throughput of durable writes.
+WARN affects only part of the course; FAIL means that a requirement is missing. `preflight` runs
+only the checks that the lessons depend on. The checks install nothing and send no data. They write
+one temporary file to measure fsync latency, which limits the throughput of durable writes.
 """
 
 import os
@@ -15,7 +15,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from importlib.metadata import PackageNotFoundError, version
 from typing import Literal, NamedTuple, TextIO
 
@@ -49,19 +49,11 @@ class Finding(NamedTuple):
         return f"{self.verdict}  {self.name:<16} {self.text}"
 
 
-def report(out: TextIO) -> bool:
-    """Write one line per check, and return False if a requirement is missing."""
-    ready = True
-    for check in CHECKS:
-        for finding in check():
-            out.write(f"{finding}\n")
-            ready = ready and finding.verdict != "FAIL"
-    return ready
-
-
 def doctor(out: TextIO) -> int:
     """Write the `kvcore doctor` report and return the exit code: 1 if a check failed."""
-    ready = report(out)
+    findings = [finding for check in CHECKS for finding in check()]
+    out.writelines(f"{finding}\n" for finding in findings)
+    ready = all(finding.verdict != "FAIL" for finding in findings)
     out.write(
         "\nReady to serve.\n" if ready else "\nSomething required is missing: see FAIL above.\n"
     )
@@ -78,18 +70,21 @@ def _check_python() -> Iterator[Finding]:
 
 
 def _check_packages() -> Iterator[Finding]:
-    for names, verdict, advice in (
-        (REQUIRED, "FAIL", "make lab installs it"),
-        (("uvloop",), "WARN", "pip install uvloop: the server runs about twice as fast"),
-        (("rocksdict",), "WARN", "pip install rocksdict: buckets in RocksDB need it"),
-        (COURSE, "WARN", "make lab installs it: the course needs it, a server doesn't"),
-    ):
-        for name in names:
-            try:
-                yield Finding("PASS", name, version(name))
-            except PackageNotFoundError:
-                status: ProbeStatus = "FAIL" if verdict == "FAIL" else "WARN"
-                yield Finding(status, name, f"missing: {advice}")
+    yield from _find_packages(REQUIRED, "FAIL", "make lab installs it")
+    yield from _find_packages(COURSE, "WARN", "make lab installs it: only the course needs it")
+
+
+def _check_optional_packages() -> Iterator[Finding]:
+    yield from _find_packages(["uvloop"], "WARN", "pip install uvloop for twice the throughput")
+    yield from _find_packages(["rocksdict"], "WARN", "pip install rocksdict for buckets in RocksDB")
+
+
+def _find_packages(names: Iterable[str], verdict: ProbeStatus, advice: str) -> Iterator[Finding]:
+    for name in names:
+        try:
+            yield Finding("PASS", name, version(name))
+        except PackageNotFoundError:
+            yield Finding(verdict, name, f"missing: {advice}")
 
 
 def _check_ports() -> Iterator[Finding]:
@@ -157,8 +152,9 @@ def _check_browser() -> Iterator[Finding]:
     yield Finding("WARN", "reload", "keeps your edits; rerun the cells from the top")
 
 
-CHECKS: tuple[Callable[[], Iterator[Finding]], ...] = (
+NOTEBOOK_CHECKS: tuple[Callable[[], Iterator[Finding]], ...] = (
     (_check_python, _check_browser)
     if sys.platform == "emscripten"
-    else (_check_python, _check_packages, _check_ports, _check_programs, _check_disk)
+    else (_check_python, _check_packages, _check_disk)
 )
+CHECKS = (*NOTEBOOK_CHECKS, _check_optional_packages, _check_ports, _check_programs)

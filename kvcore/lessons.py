@@ -6,6 +6,7 @@ outputs, because learners predict each result before they see it.
 
 import hashlib
 import json
+import re
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -13,9 +14,18 @@ from pathlib import Path
 _ROOT = Path(__file__).resolve().parents[1]  # site-packages or a checkout
 _INSTALLED_COURSE = _ROOT / "kvcourse" / "notebooks"
 COURSE = _INSTALLED_COURSE if _INSTALLED_COURSE.is_dir() else _ROOT / "course"
-GLOSSARY = "glossary.md"
+EXTRAS = "extras"  # a subfolder
+GLOSSARY = "glossary.ipynb"
+ANIMATION = "player.gif"  # on the start page
 START_PAGE = "index.ipynb"
 MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when it was copied
+PARTS = {  # by the number of their first lesson
+    "00": "Part I: Streams, revisions, replication and partitions",
+    "08": "Part II: Data over time",
+    "12": "Part III: Production",
+    "b1": "Part IV: Build your own",
+    "x1": "Extras",
+}
 
 
 class UnknownLessonError(LookupError):
@@ -23,8 +33,9 @@ class UnknownLessonError(LookupError):
 
 
 def lessons(course: Path = COURSE) -> list[Path]:
-    """Return the numbered lessons, followed by the build lessons."""
-    return [*sorted(course.glob("[0-9][0-9]_*.ipynb")), *sorted(course.glob("build_*.ipynb"))]
+    """Return the numbered lessons, followed by the builds and the extras."""
+    patterns = ("[0-9][0-9]_*.ipynb", "build_*.ipynb", f"{EXTRAS}/extra_*.ipynb")
+    return [path for pattern in patterns for path in sorted(course.glob(pattern))]
 
 
 def notebooks(course: Path = COURSE) -> list[Path]:
@@ -33,8 +44,19 @@ def notebooks(course: Path = COURSE) -> list[Path]:
 
 
 def number(lesson: Path) -> str:
-    """Return the number that commands and exercises use for a lesson, such as "02" or "b1"."""
-    return lesson.stem.replace("build_", "b").partition("_")[0]
+    """Return the number that commands and exercises use, such as "02", "b1" or "x1"."""
+    short_name = re.sub("^build_?", "b", re.sub("^extra_?", "x", lesson.stem))
+    return short_name.partition("_")[0]
+
+
+def find_part(lesson_number: str) -> str:
+    """Return the title of the part that a lesson belongs to."""
+    return PARTS[max(first for first in PARTS if first <= lesson_number)]
+
+
+def locate(notebook: Path) -> str:
+    """Return a notebook's path within the course, with forward slashes."""
+    return f"{EXTRAS}/{notebook.name}" if notebook.parent.name == EXTRAS else notebook.name
 
 
 def find_lesson(lesson_number: str, course: Path = COURSE) -> Path:
@@ -75,7 +97,7 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
 
 def reset_lesson(lesson: Path, folder: Path) -> Path:
     """Replace the learner's copy of a lesson with a clean one, and return the backup's path."""
-    target = folder / lesson.name
+    target = folder / locate(lesson)
     backup = move_to_backup(target)
     target.with_suffix(".new.ipynb").unlink(missing_ok=True)
     _copy_without_outputs(lesson, target)
@@ -90,7 +112,8 @@ def move_to_backup(file: Path) -> Path:
 
 def _list_learner_files(course: Path) -> list[Path]:
     fleet_example = [path for path in sorted(course.glob("examples/fleet/*")) if path.is_file()]
-    return [*notebooks(course), *course.glob(START_PAGE), *course.glob(GLOSSARY), *fleet_example]
+    pages = [path for name in (START_PAGE, ANIMATION, GLOSSARY) for path in course.glob(name)]
+    return [*notebooks(course), *pages, *fleet_example]
 
 
 def _read_manifest(folder: Path) -> dict[str, str]:

@@ -5,7 +5,7 @@
 Each lesson runs from top to bottom in a new kernel with the simulated cluster, its exercises
 unsolved. Outputs of exercises and checks, times and kernel versions are not stored. The execution
 count of a cell with outputs is its place among the code cells. Cells that call `check` are marked
-as not editable, and predictions as collapsed. Cells keep their ids, since tests name cells by them.
+as not editable. Cells keep their ids, since tests name cells by them.
 """
 
 from __future__ import annotations
@@ -50,8 +50,6 @@ def clean(notebook: nbformat.NotebookNode) -> nbformat.NotebookNode:
         count += 1
         if cell.source.startswith("check("):
             cell.metadata |= {"tags": ["nbval-ignore-output"], "editable": False}
-        if cell.source.startswith("# Prediction:"):
-            cell.metadata["jupyter"] = {"source_hidden": True}
         tags = set(cell.metadata.get("tags", []))
         if tags & {"exercise", "nbval-ignore-output"}:
             cell.outputs = []

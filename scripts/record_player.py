@@ -1,6 +1,6 @@
-"""Record the README animation of a network partition that heals.
+"""Record the animation, for the README and the start page, of a network partition that heals.
 
-    python scripts/record_player.py docs/images/player.gif
+    python scripts/record_player.py course/player.gif
 
 Requires Debian's chromium, Playwright and Pillow.
 """

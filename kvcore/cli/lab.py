@@ -14,6 +14,7 @@ from kvcore.lessons import (
     UnknownLessonError,
     copy_lessons,
     find_lesson,
+    locate,
     reset_lesson,
 )
 
@@ -54,7 +55,7 @@ def open_lab(
         if directory or fresh is not None or copy_only:
             _fail("--edit cannot be combined with DIR, --fresh or --copy-only.")
         _require_course_extra()
-        _start_jupyterlab(_find_lesson(edit), options)
+        _start_jupyterlab(COURSE, locate(_find_lesson(edit)), options)
     elif fresh is not None or copy_only:
         if options:
             _fail(f"Unexpected argument {options[0]!r}.")
@@ -62,7 +63,7 @@ def open_lab(
     else:
         _require_course_extra()
         _prepare_folder(folder)
-        _start_jupyterlab(folder.resolve() / START_PAGE, options)
+        _start_jupyterlab(folder.resolve(), START_PAGE, options)
 
 
 def _fail(message: str) -> NoReturn:
@@ -102,10 +103,10 @@ def _prepare_folder(folder: Path, reset: Path | None = None) -> None:
     typer.echo(f"Your lessons are in {folder.resolve()}")
 
 
-def _start_jupyterlab(notebook: Path, options: list[str]) -> None:
+def _start_jupyterlab(folder: Path, notebook: str, options: list[str]) -> None:
     # -P keeps the learner's files, such as a random.py, off JupyterLab's module path.
-    command = [sys.executable, "-P", "-m", "jupyterlab", f"--ServerApp.root_dir={notebook.parent}"]
-    command.append(f"--LabApp.default_url=/lab/tree/{notebook.name}")
+    command = [sys.executable, "-P", "-m", "jupyterlab", f"--ServerApp.root_dir={folder}"]
+    command.append(f"--LabApp.default_url=/lab/tree/{notebook}")
     has_display = os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
     if sys.platform == "linux" and not has_display:
         command.append("--no-browser")
@@ -113,7 +114,7 @@ def _start_jupyterlab(notebook: Path, options: list[str]) -> None:
     if hasattr(os, "geteuid") and os.geteuid() == 0:
         command.append("--allow-root")
         typer.echo("Warning: you are root, so every notebook runs as root. A normal user is safer.")
-    os.chdir(notebook.parent)
+    os.chdir(folder)
     os.execve(sys.executable, [*command, *options], _build_environment())  # noqa: S606
 
 

@@ -44,7 +44,7 @@ class Cluster(BaseCluster):
         >>> kv = await js.create_key_value(bucket="flags", replicas=3, direct=True)
     """
 
-    opened_count = 0  # calls of `open`; lets `outcome` detect a restarted lesson
+    opened_count = 0  # grows with `open` and `sim`, so `outcome` detects a restarted experiment
 
     @staticmethod
     def open(servers: int = 1, seed: int = 1, *, stall_seconds: float | None = None) -> BaseCluster:
@@ -102,12 +102,14 @@ class Cluster(BaseCluster):
                 `heartbeat` is the heartbeat interval in seconds, by default 0.05.
                 `like="nats"` replaces these defaults with nats-server's, and adds its stale direct
                 gets and memory-bucket behavior; see `docs/like-nats.md`.
+                `jetstream=False` starts the servers without JetStream.
                 `stall_seconds` is the CPU time that one statement may use, by default 60.
                 `consensus`, `store` and `log` take your own classes; see `Simulation`.
 
         Example:
             >>> cluster = Cluster.sim(servers=3, seed=7, election_timeout=(0.15, 0.3))
         """
+        Cluster.opened_count += 1
         return SimulatedCluster.current(servers, seed, **options)
 
     @staticmethod

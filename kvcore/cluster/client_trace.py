@@ -17,11 +17,7 @@ from typing import Any
 from nats.aio.client import Client
 
 from kvcore.cluster.recording_client import OperationLog, RecordingClient
-from kvcore.sim.errors import NotSupportedError
-from kvcore.sim.network.exchange_recorder import ExchangeRecorder
 from kvcore.trace import Field, Trace
-
-TrafficListener = Callable[[str, bytes], None]
 
 _TEXT_BYTES = 200  # per chunk, as in the simulator
 _MAX_LINES = 200_000  # later traffic is not recorded
@@ -67,13 +63,8 @@ class TracedClient(RecordingClient):
 
     def __init__(self, trace: ClientTrace, operations: OperationLog) -> None:
         self._trace = trace
-        self._listeners: list[TrafficListener] = []
         self._tapped: Any = None
         super().__init__(operations)
-
-    def listen(self, listener: TrafficListener) -> None:
-        """Call `listener` with the direction ("receive" or "send") and bytes of every chunk."""
-        self._listeners.append(listener)
 
     @property
     def _transport(self) -> Any:
@@ -90,8 +81,6 @@ class TracedClient(RecordingClient):
 
         def record_chunk(kind: str, data: bytes) -> None:
             self._trace.record_chunk(self._server_info.get("server_name", "?"), kind, conn, data)
-            for listener in self._listeners:
-                listener(kind, data)
 
         def record_write(payload: bytes) -> None:
             record_chunk("receive", payload)
@@ -110,25 +99,3 @@ class TracedClient(RecordingClient):
         transport.write, transport.writelines = record_write, record_writelines
         transport.read = partial(record_read, transport.read)
         transport.readline = partial(record_read, transport.readline)
-
-
-class ClientExchangeRecorder(ExchangeRecorder):
-    """A recorder of requests and replies as seen from the client side.
-
-    A request's arrival time is unknown, so it is estimated as the midpoint of the round trip.
-    """
-
-    def _tap_connection(self, name: str, client: Client) -> None:
-        if not isinstance(client, TracedClient):
-            raise NotSupportedError("record() requires clients created by cluster.connect().")
-        client.listen(partial(self._record_chunk, name))
-
-    def _record_chunk(self, name: str, kind: str, data: bytes) -> None:
-        now = time.monotonic_ns()
-        if kind == "receive":
-            self._add_requests(name, now, None, data)
-            return
-        self.match_replies(now, now, data)
-        for exchange in self.exchanges:
-            if exchange.arrived is None and exchange.received is not None:
-                exchange.arrived = exchange.answered = (exchange.sent + exchange.received) // 2

@@ -228,7 +228,7 @@ class StoppedCells:
 
     def _before_cell(self, info: Any) -> None:
         self._stopped.pop(_identify_cell(info), None)
-        if not re.search(r"\bshow(_plot)?\(", info.raw_cell):
+        if not re.search(r"\b(show_plot|display)\(", info.raw_cell):
             return
         for line, filled in self._stopped.values():
             if not filled.isdisjoint(_find_names(info.raw_cell)):

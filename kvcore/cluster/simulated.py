@@ -64,6 +64,7 @@ class SimulatedCluster(BaseCluster):
         seed: int,
         *,
         engine: str = "file",
+        jetstream: bool = True,
         election_timeout: tuple[float, float] | None = None,
         heartbeat: float | None = None,
         stall_seconds: float | None = None,
@@ -91,14 +92,13 @@ class SimulatedCluster(BaseCluster):
                 "This code runs on a real event loop, which does not support virtual time. "
                 "Start it with kvcore.lab.run(main)."
             )
-        if options.get("sync", "always") not in ("always", "interval", "never"):
-            raise ValueError(
-                f'sync must be "always", "interval" or "never", not {options["sync"]!r}.'
-            )
+        _check_sync_policy(options.get("sync", "always"))
         if election_timeout is not None or heartbeat is not None:
             defaults = get_profile(options.get("like", "kvcore")).timers
             timers = _build_timers(defaults, election_timeout, heartbeat)
             options["configure"] = partial(_apply_timers, timers, options.get("configure"))
+        if not jetstream:
+            options["configure"] = partial(_disable_jetstream, options.get("configure"))
         scope.check_can_open(is_simulated=True)
         simulation = Simulation(servers, seed, **options)
         simulation.loop.stall_virtual_ns = round(stall_hours * limits.HOUR_NS)
@@ -189,8 +189,8 @@ class SimulatedCluster(BaseCluster):
             self.simulation.close()
 
     async def crash(self, name: str | None = None) -> None:
-        """Kill a server's process. The page cache survives."""
-        self.simulation.crash(name)
+        """Kill a server's process if it is running. The page cache survives."""
+        self._ensure_stopped(name)  # so that a cell can be run twice
 
     async def restart(self, name: str | None = None) -> None:
         """Restart a server, restoring power if necessary, and wait until it is ready."""
@@ -309,6 +309,11 @@ def _to_integer(name: str, value: object) -> int:
     return int(value)
 
 
+def _check_sync_policy(policy: object) -> None:
+    if policy not in ("always", "interval", "never"):
+        raise ValueError(f'sync must be "always", "interval" or "never", not {policy!r}.')
+
+
 def _check_delay(seconds: float) -> float:
     if not 0 <= seconds < math.inf:
         raise ValueError(f"The delay must be zero or more seconds, not {seconds!r}.")
@@ -343,6 +348,12 @@ def _apply_timers(
     if config.cluster is not None:
         config = replace(config, cluster=replace(config.cluster, timers=timers))
     return config if configure is None else configure(config)
+
+
+def _disable_jetstream(
+    configure: Callable[[NodeConfig], NodeConfig] | None, config: NodeConfig
+) -> NodeConfig:
+    return replace(config if configure is None else configure(config), jetstream=False)
 
 
 def run_isolated(

@@ -1,63 +1,36 @@
-"""The notebook API: clusters, exercises, predictions and diagrams.
+"""The notebook API: clusters, pictures, predictions and exercises.
 
 Example:
-    >>> from kvcore.lab import Cluster, check, hint, predict, show
+    >>> from kvcore.lab import Cluster, check, hint, logs, player, predict
 """
 
 import sys
 
-from kvcore.cluster import Cluster, NotSupportedError, run
+from kvcore.cluster import Cluster, run
 from kvcore.cluster.cell_progress import CELL_PROGRESS
 from kvcore.cluster.notebook import SHELL, running_ipython
 from kvcore.lab.checks.exercise import check, hint, reveal, show_trace, use
-from kvcore.lab.diagrams.client_calls import record, wire_diagram
-from kvcore.lab.diagrams.cluster_diagrams import bucket_log, group_servers, server_cards
-from kvcore.lab.diagrams.group_diagrams import (
-    group_logs,
-    group_pointers,
-    group_steps,
-    group_timeline,
-    overview,
-)
+from kvcore.lab.diagrams.bucket_stream import stream
+from kvcore.lab.diagrams.messages import timeline
+from kvcore.lab.diagrams.raft_logs import logs, overview
 from kvcore.lab.jupyterlite.kernel import patch_kernel
 from kvcore.lab.jupyterlite.long_cells import LongCells
 from kvcore.lab.jupyterlite.stored_outputs import use_stored_outputs
 from kvcore.lab.players import player
 from kvcore.lab.predictions import outcome, predict
 from kvcore.lab.preflight_check import preflight
-from kvcore.lab.progress_report import progress, progress_frame
+from kvcore.lab.progress_report import progress
 from kvcore.lab.source import show_source
 from kvcore.lab.sweeps import sweep
 from kvcore.lab.work_archive import pack_work, unpack_work
-from kvcore.player.call_text import describe
-from kvcore.viz.disklayers import disk_layers
-from kvcore.viz.figure import show, show_widget
-from kvcore.viz.logstrip import log_strip
+from kvcore.viz.figure import show_widget
 from kvcore.viz.plots import show_plot
-from kvcore.viz.ring import server_ring
-from kvcore.viz.serverlogs import Pointers, server_logs, truncations
-from kvcore.viz.slider import log_slider
-from kvcore.viz.spacetime import Band, space_time_diagram
-from kvcore.viz.watchviews import WatchView, watch_views
 
 __all__ = [
-    "Band",
     "Cluster",
-    "NotSupportedError",
-    "Pointers",
-    "WatchView",
-    "bucket_log",
     "check",
-    "describe",
-    "disk_layers",
-    "group_logs",
-    "group_pointers",
-    "group_servers",
-    "group_steps",
-    "group_timeline",
     "hint",
-    "log_slider",
-    "log_strip",
+    "logs",
     "outcome",
     "overview",
     "pack_work",
@@ -65,25 +38,17 @@ __all__ = [
     "predict",
     "preflight",
     "progress",
-    "progress_frame",
-    "record",
     "reveal",
     "run",
-    "server_cards",
-    "server_logs",
-    "server_ring",
-    "show",
     "show_plot",
     "show_source",
     "show_trace",
     "show_widget",
-    "space_time_diagram",
+    "stream",
     "sweep",
-    "truncations",
+    "timeline",
     "unpack_work",
     "use",
-    "watch_views",
-    "wire_diagram",
 ]
 
 SHELL.install()  # at import time, so that even the first cluster can be opened inside a loop

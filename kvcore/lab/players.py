@@ -9,7 +9,7 @@ from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.diagrams.cluster_diagrams import group_name, server_cards
+from kvcore.lab.diagrams.servers import group_name, server_cards
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.player.events import EventReader
 from kvcore.player.page import render_page

@@ -97,9 +97,9 @@ def outcome(prediction_id: str, *measured: object) -> None:
     print_message(f"  happened   {happened}{ending and f'  ({ending})'}")
     if latest != happened:
         print_message(
-            f"  this time  {latest}. The cell's first run changed the cluster; the lesson's setup"
+            f"  this time  {latest}. The cell's first run changed the cluster; to start over,"
         )
-        print_message("             opens a new one.")
+        print_message("             run the cell that opens it.")
     if expected and happened != expected.text:
         print_message(UNEXPLAINED.format(expected.text))
         print_message(UNEXPLAINED_END)

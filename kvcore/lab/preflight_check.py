@@ -1,49 +1,23 @@
-"""Check that this machine is ready for the course.
+"""Check that this machine is ready for the course."""
 
-Only the learner can see whether widgets render, so the report ends with a test button.
-"""
-
-import sys
-
-from kvcore.doctor import report
+from kvcore.doctor import NOTEBOOK_CHECKS
 from kvcore.lab.checks.feedback import print_message
-from kvcore.viz.figure import has_widgets, show_widget
+from kvcore.viz.figure import has_widgets
 
 
 def preflight() -> None:
-    """Print the `kvcore doctor` report, and show a button that tests notebook widgets.
+    """Print one line if the lessons can run here, and otherwise each problem with its fix.
+
+    `kvcore doctor` prints the full report, which includes optional programs.
 
     Example:
         >>> preflight()
     """
-    ready = report(sys.stdout)
-    print_message(
-        "Ready." if ready else "A requirement is missing. Fix the lines marked FAIL first."
-    )
-    _show_test_button()
-
-
-def _show_test_button() -> None:
-    try:
-        import ipywidgets
-    except ImportError:
-        return  # the report has already flagged this
+    findings = [finding for check in NOTEBOOK_CHECKS for finding in check()]
+    for finding in findings:
+        if finding.verdict != "PASS":
+            print_message(str(finding))
     if not has_widgets():
-        print_message(
-            "----  widgets          not available here; every button has a Python equivalent"
-        )
-        return
-    print_message(
-        "LOOK  widgets          if no button appears below, restart with `make lab` or `kvcore lab`"
-    )
-    button = ipywidgets.Button(description="click to test", tooltip="send a click to Python")
-
-    clicks: list[object] = []
-
-    def count_click(_button: object) -> None:
-        clicks.append(_button)
-        suffix = f", {len(clicks)} times" if len(clicks) > 1 else ""
-        button.description = f"✓ PASS: clicked{suffix}"
-
-    button.on_click(count_click)
-    show_widget(button)
+        print_message("WARN  widgets          unavailable here, so the player shows a still image")
+    is_ready = all(finding.verdict != "FAIL" for finding in findings)
+    print_message("Ready for the course." if is_ready else "Fix the lines marked FAIL first.")

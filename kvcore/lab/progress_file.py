@@ -10,7 +10,7 @@ once. A corrupt file is renamed to `.progress.json.broken`. If a write fails, fo
 disk, the data stays in memory until a later write succeeds or the kernel exits.
 
 Format: {"version": 1, "exercises": {"02a": {"attempts": 2, "hint": 1, "passed": "2026-…Z"}},
-"predictions": {"02b": "4"}, "scores": {"b5": {"survived": 12, "failed": 13, …}}}
+"predictions": {"02b": "4"}, "scores": {"b5": {"survived": 12, "failed": 13, …}}, "latest": "02a"}
 """
 
 import contextlib
@@ -25,7 +25,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from kvcore.cluster.notebook import running_ipython
-from kvcore.lessons import MANIFEST
+from kvcore.lessons import EXTRAS, MANIFEST
 
 VERSION = 1
 TRIES_COUNT = 3  # attempts after which `reveal` shows the solutions
@@ -36,10 +36,11 @@ _memory: dict[str, object] = {}  # all progress, while it is newer than the file
 def _find_notebook_folder() -> Path:
     shell = running_ipython()
     # JupyterLite changes to the notebook's folder only after it has created the shell.
-    return Path.cwd() if shell is None or sys.platform == "emscripten" else Path(shell.starting_dir)
+    here = Path.cwd() if shell is None or sys.platform == "emscripten" else Path(shell.starting_dir)
+    return here.parent if here.name == EXTRAS else here
 
 
-NOTEBOOK_FOLDER = _find_notebook_folder()  # unaffected by `%cd`
+NOTEBOOK_FOLDER = _find_notebook_folder()  # the course folder, for extras too; unaffected by `%cd`
 
 
 class ExerciseProgress(Struct):
@@ -105,7 +106,14 @@ def add_attempt(exercise_id: str, *, passed: bool) -> None:
     if passed and not state.passed:
         state.passed = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     _get_section(data, "exercises")[exercise_id] = asdict(state)
+    data["latest"] = exercise_id
     _save(data)
+
+
+def latest_attempt() -> str:
+    """Return the ID of the exercise that was attempted last, or "" if there is none."""
+    latest = _load().get("latest")
+    return latest if isinstance(latest, str) else ""
 
 
 def save_hint(exercise_id: str, level: int) -> None:

@@ -1,17 +1,11 @@
 """Report the learner's progress through the course or through one lesson."""
 
-from typing import TYPE_CHECKING
-
 from kvcore import lessons
 from kvcore.cluster.notebook import running_ipython
-from kvcore.frames import build_frame
 from kvcore.lab import progress_file
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Table
-
-if TYPE_CHECKING:
-    import pandas as pd
 
 _SYMBOLS = {"passed": "✓", "tried": "…", "open": "○"}
 
@@ -24,12 +18,16 @@ class _ProgressRow(FrozenStruct):
     hints: int
 
     @property
+    def part(self) -> str:
+        return lessons.find_part(self.lesson)
+
+    @property
     def status(self) -> str:
         return "passed" if self.passed else "tried" if self.attempts else "open"
 
 
 def progress(lesson: str = "") -> None:
-    """Show the status of every exercise in the course, or the details for one lesson.
+    """Show how many exercises of each part you have passed, or the details for one lesson.
 
     Raises:
         LookupError: The lesson has no exercises.
@@ -39,31 +37,17 @@ def progress(lesson: str = "") -> None:
         >>> progress("02")
     """
     rows = _list_rows(lesson)
-    summary = [f"{sum(row.passed for row in rows)} of {len(rows)} exercises passed."]
-    summary += [
+    scores = [
         f"{name}: {progress_file.score(name)}."
         for name in progress_file.scores()
         if name.startswith(lesson)
     ]
     if lesson:
-        _show_report(summary, _tabulate_exercises(rows))
+        _show_report(
+            [f"{_count_passes(rows)} exercises passed.", *scores], _tabulate_exercises(rows)
+        )
     else:
-        _show_report([*summary, *_suggest_next(rows)], _tabulate_lessons(rows))
-
-
-def progress_frame(lesson: str = "") -> "pd.DataFrame":
-    """Return one row per exercise of the course, or of one lesson.
-
-    Returns:
-        Columns `lesson`, `exercise` (str), `passed` (bool), `attempts` and `hints` (int, 0 to 3).
-
-    Raises:
-        LookupError: The lesson has no exercises.
-
-    Example:
-        >>> progress_frame().groupby("lesson").passed.mean()
-    """
-    return build_frame(_ProgressRow, _list_rows(lesson))
+        _show_report([_suggest_next(rows), *scores], _tabulate_parts(rows))
 
 
 def _list_rows(lesson: str) -> list[_ProgressRow]:
@@ -87,33 +71,39 @@ def _tabulate_exercises(rows: list[_ProgressRow]) -> Table:
     return Table(("Exercise", "Status", "Attempts", "Hints"), cells)
 
 
-def _tabulate_lessons(rows: list[_ProgressRow]) -> Table:
+def _count_passes(rows: list[_ProgressRow]) -> str:
+    return f"{sum(row.passed for row in rows)} of {len(rows)}"
+
+
+def _tabulate_parts(rows: list[_ProgressRow]) -> Table:
     cells = []
-    for lesson in dict.fromkeys(row.lesson for row in rows):
-        exercises = [row for row in rows if row.lesson == lesson]
-        by_status = (
-            ", ".join(row.exercise for row in exercises if row.status == status)
-            for status in _SYMBOLS
-        )
-        cells.append((_link_lesson(lesson), *by_status))
-    headings = (f"{symbol} {status.title()}" for status, symbol in _SYMBOLS.items())
-    return Table(("Lesson", *headings), tuple(cells))
+    for part in dict.fromkeys(row.part for row in rows):
+        exercises = [row for row in rows if row.part == part]
+        tried = ", ".join(row.exercise for row in exercises if row.status == "tried")
+        cells.append((part, _count_passes(exercises), tried))
+    return Table(("Part", "Exercises passed", "Tried, not passed yet"), tuple(cells))
 
 
-def _suggest_next(rows: list[_ProgressRow]) -> list[str]:
-    """Suggest an exercise from the furthest attempt onward, since learners skip lessons."""
-    furthest = max((index for index, row in enumerate(rows) if row.attempts), default=0)
-    remaining = [row for row in rows[furthest:] + rows[:furthest] if not row.passed]
-    return [
-        f"Next: exercise {row.exercise} in {_link_lesson(row.lesson)}." for row in remaining[:1]
-    ]
+def _suggest_next(rows: list[_ProgressRow]) -> str:
+    """Continue from the latest attempt within its part; after that, take the first unfinished part.
+
+    An extra is a detour, so it leads back to the lessons.
+    """
+    latest = progress_file.latest_attempt()
+    current = [row.part for row in rows if row.exercise == latest and not latest.startswith("x")]
+    part = [row for row in rows if row.part in current]
+    candidates = [*(row for row in part if row.exercise >= latest), *part, *rows]
+    row = next((row for row in candidates if not row.passed), None)
+    if row is None:
+        return "You have passed every exercise."
+    return f"Next: exercise {row.exercise} in {_link_lesson(row.lesson)}."
 
 
 def _link_lesson(lesson: str) -> str:
     """Return a Markdown link to the learner's copy of a lesson, or its number if there is none."""
     for path in lessons.lessons(progress_file.NOTEBOOK_FOLDER):
         if lessons.number(path) == lesson and path.suffixes == [".ipynb"]:  # not a backup
-            return f"[{path.stem}]({path.name})"
+            return f"[{path.stem}]({lessons.locate(path)})"
     return f"lesson {lesson}"
 
 

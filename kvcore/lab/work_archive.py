@@ -6,7 +6,7 @@ from pathlib import Path
 
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
-from kvcore.lessons import move_to_backup
+from kvcore.lessons import EXTRAS, move_to_backup
 
 ARCHIVE = "work.zip"
 _PROGRESS = "progress.json"
@@ -19,10 +19,12 @@ def pack_work(archive: str = ARCHIVE) -> None:
         >>> pack_work()  # writes work.zip
     """
     folder = progress_file.NOTEBOOK_FOLDER
-    notebooks = sorted(folder.glob("*.ipynb"))
+    paths = sorted([*folder.glob("*"), *folder.glob(f"{EXTRAS}/*")])
+    files = [path for path in paths if _is_work(path.relative_to(folder).as_posix())]
+    notebooks = [path for path in files if path.suffix == ".ipynb"]
     with zipfile.ZipFile(folder / archive, "w", zipfile.ZIP_DEFLATED) as packed:
-        for path in (*notebooks, *sorted(folder.glob("*.py"))):
-            packed.write(path, path.name)
+        for path in files:
+            packed.write(path, path.relative_to(folder))
         packed.writestr(_PROGRESS, json.dumps(progress_file.export_progress()))
     print_message(
         f"{archive}: {len(notebooks)} notebooks as last saved, and your progress. Download it from "
@@ -47,8 +49,14 @@ def unpack_work(archive: str = ARCHIVE) -> None:
         for name in packed.namelist():
             if name == _PROGRESS:
                 progress_file.merge_progress(json.loads(packed.read(name)))
-            elif name == Path(name).name and name.endswith((".ipynb", ".py")):
+            elif _is_work(name):
                 _restore_file(folder / name, packed.read(name))
+
+
+def _is_work(name: str) -> bool:
+    """Return whether a relative path is a notebook or module in the folder or among its extras."""
+    file_name = name.removeprefix(f"{EXTRAS}/")
+    return file_name == Path(file_name).name and name.endswith((".ipynb", ".py"))
 
 
 def _restore_file(path: Path, text: bytes) -> None:
@@ -59,4 +67,5 @@ def _restore_file(path: Path, text: bytes) -> None:
         print_message(f"{path.name}: replaced; the previous version is {backup.name}")
     else:
         print_message(f"{path.name}: added")
+    path.parent.mkdir(exist_ok=True)
     path.write_bytes(text)

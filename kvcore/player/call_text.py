@@ -32,13 +32,7 @@ class CallDescription(FrozenStruct):
 
 
 def describe(exchange: Exchange) -> CallDescription:
-    """Describe a recorded request and its reply as text.
-
-    Example:
-        >>> wire = record(cluster, A=nc)
-        >>> await kv.put("hits", b"5")
-        >>> print(describe(wire.exchanges[0]).text)
-    """
+    """Describe a recorded request and its reply as text."""
     request = parse_request(exchange.subject, exchange.headers, exchange.payload)
     text, label = _describe_request(request) if request else (f"asks {exchange.subject}", "ask")
     if exchange.received is None:
@@ -60,7 +54,7 @@ def _describe_request(request: KeyRequest) -> tuple[str, str]:
         label = f"{op} {value}"
     if expected is None or op == "create":
         return text, label
-    return f"{text} if it is still #{expected}", f"{label} if #{expected}"
+    return f"{text} if it is still #{expected}", f"{label} if rev {expected}"
 
 
 def _describe_reply(reply: KeyReply) -> tuple[str, str]:
@@ -73,4 +67,4 @@ def _describe_reply(reply: KeyReply) -> tuple[str, str]:
         return f"{value}, revision {reply.revision}", f"→ {value.split(',')[0]}"
     if reply.revision is None:
         return "a reply", "→ a reply"
-    return f"stored as revision {reply.revision}", f"→ #{reply.revision}"
+    return f"stored as revision {reply.revision}", f"→ rev {reply.revision}"

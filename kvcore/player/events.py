@@ -166,6 +166,8 @@ class EventReader:
                 self._add_event(record, "rule", f"{record.server} switches rules: {rules}")
             case "election-timeout":
                 text = "has not heard from a leader: its election timer expired"
+                if leader := record.fields.get("disconnected"):
+                    text = f"campaigns early: its connection to the leader, {leader}, has closed"
                 self._add_event(record, "timeout", f"{record.server} {text}")
 
     # Machines and the network.
@@ -456,6 +458,8 @@ class EventReader:
         replica = self._get_replica(group, voter)
         own = replica.log.get(replica.last, 0), replica.last
         other = read_int(request, "last_term"), read_int(request, "last_index")
+        if own[0] >= (asked := read_int(request, "term")):
+            return f"the request is out of date: term {asked} has had its election"
         if own > other and own[0] == other[0]:
             return f"the log of {candidate} lacks {_format_range(other[1] + 1, own[1])}"
         if own > other:

@@ -14,10 +14,8 @@ from kvcore.viz.figure import Picture, show
 from kvcore.viz.logstrip import StripEntry, log_strip
 from kvcore.viz.overview import cluster_overview
 from kvcore.viz.replay import logs_at, servers_at
-from kvcore.viz.ring import server_ring
 from kvcore.viz.servercard import ServerState, state_card, state_cards
-from kvcore.viz.serverlogs import LogEntry, Pointers, ServerLog, server_logs, truncations
-from kvcore.viz.slider import log_slider
+from kvcore.viz.serverlogs import LogEntry, Pointers, ServerLog, server_logs
 from kvcore.viz.spacetime import (
     Band,
     LeaderTerm,
@@ -51,17 +49,14 @@ __all__ = [
     "cluster_overview",
     "counterexample",
     "disk_layers",
-    "log_slider",
     "log_strip",
     "logs_at",
     "server_logs",
-    "server_ring",
     "servers_at",
     "show",
     "space_time_diagram",
     "state_card",
     "state_cards",
     "timeline_of",
-    "truncations",
     "watch_views",
 ]

@@ -57,6 +57,9 @@ class Picture(FrozenStruct):
         """Return the alt text followed by the table."""
         return f"{self.alt}\n{self.table.text()}"
 
+    def __repr__(self) -> str:
+        return self.text()
+
     def _repr_mimebundle_(self, **_options: object) -> dict[str, str]:
         return {"text/html": self.html(), "text/plain": self.text()}
 
@@ -66,9 +69,6 @@ def show(picture: object, *, alt: str = "") -> None:
 
     Raises:
         TypeError: `picture` is not a `Picture`. Use `show_plot` for matplotlib figures.
-
-    Example:
-        >>> show(server_cards(cluster, "flags"), alt="One leader and two followers.")
     """
     if not isinstance(picture, Picture):
         raise TypeError(

@@ -26,10 +26,7 @@ _KEY_DASH_PATTERNS = ("", "8 3", "2.5 3", "9 3 3 3")
 
 
 class StripEntry(FrozenStruct):
-    """One stream message in a log strip.
-
-    `removed_at` is the revision that removed it, or 0 for other causes. Only `upto` uses it.
-    """
+    """One stream message in a log strip."""
 
     revision: int
     key: str
@@ -38,11 +35,12 @@ class StripEntry(FrozenStruct):
     state: EntryStatus = "committed"
     reason: str = ""
     term: int | None = None
-    removed_at: int = 0
 
     @property
     def label(self) -> str:
-        """`key=value`, or `key ✕` for a delete or purge marker."""
+        """`key=value`, or `key ✕` for a delete or purge marker; "" if the key is unknown."""
+        if not self.key:
+            return ""
         return f"{self.key}={self.value}" if self.operation == "put" else f"{self.key} ✕"
 
 
@@ -51,24 +49,19 @@ def log_strip(
     *,
     commit: int | None = None,
     title: str = "log",
-    upto: int | None = None,
     boxes: int = 14,
     alt: str = "",
 ) -> Picture:
     """Draw a bucket's messages in revision order.
 
     Args:
-        entries: The messages, usually from `bucket_log`.
+        entries: The messages, in any order.
         commit: The commit index to mark, if any.
         title: The heading.
-        upto: Draw the log as it was when this revision was the latest.
         boxes: The maximum number of boxes. The middle of a longer log is omitted.
         alt: Replaces the generated alt text.
-
-    Example:
-        >>> show(log_strip(await bucket_log(js, "flags"), title="flags"))
     """
-    log = _rewind_log(sorted(entries, key=lambda entry: entry.revision), upto)
+    log = sorted(entries, key=lambda entry: entry.revision)
     last = _find_latest_revisions(log)
     keys = list(dict.fromkeys(entry.key for entry in log))
     shown = _elide_middle(log, boxes)
@@ -89,19 +82,6 @@ def log_strip(
     return Picture(
         canvas.render(_measure_height(shown, last), title, description), description, table
     )
-
-
-def _rewind_log(log: list[StripEntry], upto: int | None) -> list[StripEntry]:
-    """Return the log as of revision `upto`, undoing later removals."""
-    if upto is None:
-        return log
-    seen = [entry for entry in log if entry.revision <= upto]
-    return [
-        StripEntry(entry.revision, entry.key, entry.value, entry.operation, term=entry.term)
-        if entry.state == "removed" and entry.removed_at > upto
-        else entry
-        for entry in seen
-    ]
 
 
 def _find_latest_revisions(log: Sequence[StripEntry]) -> dict[int, str]:

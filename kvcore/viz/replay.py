@@ -1,6 +1,6 @@
 """Reconstruct server state at any point in time from a simulator trace.
 
-    servers_at(records, "KV_config")          # for state_cards and server_ring
+    servers_at(records, "KV_config")          # for state_cards
     logs_at(records, "KV_config")             # for server_logs, truncated entries included
 
 Records are replayed up to the requested time. Snapshots and compaction are ignored, so each log
@@ -73,6 +73,7 @@ def logs_at(
             replica.term,
             tuple(describe(*entry) for entry in replica.truncated),
             down=replica.is_down,
+            removal_label="lost" if replica.has_lost_entries else "truncated",
         )
         for name, replica in replicas.items()
     )

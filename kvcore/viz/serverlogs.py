@@ -7,8 +7,6 @@ below the row. The leader's match index (●) and next index (↑) appear under 
 
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture, Table
 from kvcore.viz.palette import get_term_tint
@@ -46,49 +44,11 @@ class ServerLog(FrozenStruct):
 
 
 class Pointers(FrozenStruct):
-    """The leader's matchIndex and nextIndex for a follower (Raft §5.3).
-
-    Example:
-        >>> pointers = [Pointers("n2", match=2, next=3)]
-        >>> show(server_logs(group_logs(cluster, "flags"), pointers=pointers))
-    """
+    """The leader's matchIndex and nextIndex for a follower (Raft §5.3)."""
 
     server: str
     match: int
     next: int
-
-
-def truncations(
-    before: Sequence[ServerLog], after: Sequence[ServerLog], *, powered_off: str = ""
-) -> tuple[ServerLog, ...]:
-    """Return the logs in `after`, marking entries that disappeared since `before` as truncated.
-
-    `powered_off` names a server that had a power cut in between; its missing entries are marked as
-    lost instead. Entries compacted from the start of a log are ignored.
-
-    Example:
-        >>> before = group_logs(cluster, "flags")
-        >>> await cluster.heal()
-        >>> await asyncio.sleep(1)
-        >>> show(server_logs(truncations(before, group_logs(cluster, "flags"))))
-    """
-    earlier = {log.name: log for log in before}
-    marked_logs = []
-    for log in after:
-        old = earlier.get(log.name)
-        if old is None:
-            marked_logs.append(log)
-            continue
-        present = {(entry.index, entry.term) for entry in log.entries}
-        first = log.entries[0].index if log.entries else log.commit + 1
-        removed = [
-            entry
-            for entry in (*old.truncated, *old.entries)
-            if entry.index >= first and (entry.index, entry.term) not in present
-        ]
-        removal_label = "lost" if log.name == powered_off else log.removal_label
-        marked_logs.append(replace(log, truncated=tuple(removed), removal_label=removal_label))
-    return tuple(marked_logs)
 
 
 def server_logs(
@@ -102,9 +62,6 @@ def server_logs(
     """Draw the Raft log of each server, aligned by index.
 
     If there are more than `columns` indexes (at most 8), the middle ones are omitted.
-
-    Example:
-        >>> show(server_logs(group_logs(cluster, "flags"), title="After the put"))
     """
     shown = _select_indexes(logs, pointers, min(columns, COLUMNS_COUNT))
     column_by_index = {index: column for column, index in enumerate(shown)}

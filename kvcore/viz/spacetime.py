@@ -23,10 +23,7 @@ _DESCRIBED_COUNT = 8  # operations that the alt text names
 
 
 class TimelineCall(FrozenStruct):
-    """A client request and its reply. Times are in ms, or None for steps that never happened.
-
-    `note` is drawn under the server's lane, where the request arrives.
-    """
+    """A client request and its reply. Times are in ms, or None for steps that never happened."""
 
     client: str
     server: str
@@ -36,7 +33,6 @@ class TimelineCall(FrozenStruct):
     end: float | None
     label: str
     outcome: CallOutcome = "ok"
-    note: str = ""
 
 
 class Band(FrozenStruct):
@@ -143,13 +139,7 @@ def call_diagram(
 def space_time_diagram(
     timeline: Timeline, *, title: str = "what happened", alt: str = ""
 ) -> Picture:
-    """Draw messages, leader terms and faults over time, with a lane per client and server.
-
-    Example:
-        >>> start = cluster.time()
-        >>> await kv.put("color", b"red")
-        >>> show(space_time_diagram(group_timeline(cluster, "flags", since=start)))
-    """
+    """Draw messages, leader terms and faults over time, with a lane per client and server."""
     clients = tuple(dict.fromkeys(call.client for call in timeline.operations))
     drawing = SpaceTimeCanvas.create(
         timeline.lanes, clients, timeline.span, has_server_events=timeline.has_server_events
@@ -173,7 +163,6 @@ def space_time_diagram(
         drawing.draw_call(
             (call.client, call.start, call.end), (call.server, call.reached, call.answered)
         )
-        drawing.draw_note(call.server, call.reached, call.note)
     for mark in timeline.marks:
         drawing.draw_mark(mark.server, mark.at, mark.label, is_loss=mark.is_loss)
     drawing.finish()

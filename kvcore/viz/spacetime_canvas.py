@@ -39,6 +39,7 @@ class SpaceTimeCanvas(Struct):
     bar_labels: list[tuple[float, float, str, str]]  # drawn on top of the lines
     notes: list[tuple[float, Sequence[float], str, str]]  # always drawn
     message_labels: list[tuple[float, Sequence[float], str, str]]  # drawn if they fit
+    barriers: list[tuple[float, float, float]]  # each partition line: left, right and y
 
     @staticmethod
     def create(
@@ -55,7 +56,7 @@ class SpaceTimeCanvas(Struct):
             y += spacing if has_server_events else _LANE
         labels = Labels(canvas, left, WIDTH - 6)
         scales = heights, tuple(clients), left, span, has_server_events
-        return SpaceTimeCanvas(canvas, *scales, labels, [], [], [])
+        return SpaceTimeCanvas(canvas, *scales, labels, [], [], [], [])
 
     def x(self, moment: float) -> float:
         """Return the x coordinate of a time in ms."""
@@ -103,6 +104,7 @@ class SpaceTimeCanvas(Struct):
         for upper, lower in pairwise(covered):
             if _find_side(sides, upper) != _find_side(sides, lower):
                 y = (self.heights[upper] + self.heights[lower]) / 2
+                self.barriers.append((left, right, y))
                 canvas.line(left, y - 2, right, y - 2, "lost-edge", stroke_width="1.4")
                 canvas.line(left, y + 2, right, y + 2, "lost-edge", stroke_width="1.4")
         text = label if "‖" in label else f"‖ {label}"
@@ -169,14 +171,6 @@ class SpaceTimeCanvas(Struct):
             tip = None if received is None else self.x(received)
             self._draw_arrow((self.x(answered), below), (tip, above), "client", "dotted")
 
-    def draw_note(self, server: str, reached: float | None, note: str) -> None:
-        """Add a note under a server's lane, avoiding other labels."""
-        if not note or reached is None:
-            return
-        y = self.heights[server]
-        left = self.x(reached) - width(note, "small bold") / 2
-        self._queue_label(left, (y + 19, y + 32, y + 45), note, "small bold")
-
     def draw_bar(
         self, client: str, start: float, end: float | None, label: str, outcome: str
     ) -> None:
@@ -212,11 +206,16 @@ class SpaceTimeCanvas(Struct):
     def _draw_arrow(
         self, start: tuple[float, float], end: tuple[float | None, float], ink: str, style: str
     ) -> None:
-        """Draw an arrow. If it has no end, draw part of it followed by ×."""
+        """Draw an arrow. If it has no end, it stops with × at a partition line, or halfway."""
         if end[0] is not None:
             self.canvas.arrow(start, (end[0], end[1]), ink, style)
             return
-        x, y = start[0] + 14, start[1] + (end[1] - start[1]) * _LOST_FRACTION
+        x, (top, foot) = start[0] + 14, sorted((start[1], end[1]))
+        crossed = [
+            y for left, right, y in self.barriers if left <= start[0] <= right and top < y < foot
+        ]
+        halfway = start[1] + (end[1] - start[1]) * _LOST_FRACTION
+        y = min(crossed, key=lambda y: abs(y - start[1]), default=halfway)
         self.canvas.line(*start, x, y, f"lost-edge {style}".rstrip(), stroke_width="1.4")
         self.canvas.text(x - 4, y + 5, "×", "bold lost halo")
 

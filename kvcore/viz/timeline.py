@@ -121,7 +121,7 @@ def _build_arrow(
 def _label_mark(record: Trace) -> str:
     match record.kind:
         case "election-timeout":
-            return "election timeout"
+            return "campaigns early" if "disconnected" in record.fields else "election timeout"
         case "step-down":
             reason = record.fields.get("reason")
             return f"steps down: {reason}" if reason else "steps down"

@@ -14,10 +14,8 @@ from scripts.website import packages
 
 _KERNEL = "@jupyterlite/pyodide-kernel-extension:kernel"
 _OVERRIDES = {
-    "@jupyterlab/docmanager-extension:plugin": {
-        "autosaveInterval": 5,  # a reload must not lose an answer
-        "defaultViewers": {"markdown": "Markdown Preview"},
-    },
+    # A reload must not lose an answer.
+    "@jupyterlab/docmanager-extension:plugin": {"autosaveInterval": 5},
     # Follow the system's light or dark theme.
     "@jupyterlab/apputils-extension:themes": {"adaptive-theme": True},
 }

@@ -27,10 +27,12 @@ _TEMPLATES = jinja2.Environment(
 )
 # Each lesson has its own workspace. With a shared one, JupyterLite would reopen every previously
 # visited lesson and start a kernel for each.
-_RUN = "live/lab/index.html?path=work/{0}.ipynb&workspace={0}"
-_TEMPLATES.globals["run"] = _RUN.format
-_ROW = re.compile(r"^\| \[.+\]\(course/(?P<name>\w+)\.ipynb\) \| (?P<topics>.+) \|$", re.MULTILINE)
-_LINK = re.compile(r'href="(\w+)\.(?:ipynb|md)\b')  # of one lesson to another, or to the glossary
+_RUN = "live/lab/index.html?path=work/{0}&workspace={1}"
+_TEMPLATES.globals["run"] = lambda lesson: _RUN.format(course.locate(lesson), lesson.stem)
+_ROW = re.compile(
+    r"^\| \[.+\]\(course/(?:extras/)?(?P<name>\w+)\.ipynb\) \| (?P<topics>.+) \|$", re.MULTILINE
+)
+_LINK = re.compile(r'href="(?:\.\./|extras/)?(\w+)\.ipynb')  # the pages are all in one folder
 _SAVE = "[*Out.values()][-1].save({path!r}, {title!r})"
 _SAVE_LAST = "from kvcore.lab import player; player(cluster).save({path!r}, {title!r})"
 
@@ -92,7 +94,6 @@ def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
     for cell in notebook.cells:
         if cell.id in players:
             cell.outputs = []
-        exporter.exclude_input = cell.metadata.get("jupyter", {}).get("source_hidden", False)
         single_cell = nbformat.v4.new_notebook(cells=[cell], metadata=notebook.metadata)
         body = _link_to_pages(exporter.from_notebook_node(single_cell)[0])
         cells.append({"body": body, "player": players.get(cell.id)})
@@ -100,16 +101,14 @@ def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
         folder / "lessons" / f"{lesson.stem}.html",
         "lesson.html",
         title=title(lesson),
-        name=lesson.stem,
+        lesson=lesson,
         cells=cells,
-        names_article=course.number(lesson) != "00"
-        and any("the article" in cell.source for cell in notebook.cells),
         last_player=players.get(""),
     )
 
 
 def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> None:
-    """Write the home page, with the animation, the tracks and the README's table of lessons."""
+    """Write the home page, with the animation and the README's table of lessons."""
     readme = (course.COURSE.parent / "README.md").read_text()
     topics = {row["name"]: markdown2html(row["topics"]) for row in _ROW.finditer(readme)}
     with Simulation(3, seed=7) as simulation:
@@ -117,7 +116,8 @@ def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> 
         player(SimulatedCluster(simulation)).save(folder / "split.html", "A network splits")
     rows = [
         {
-            "name": lesson.stem,
+            "path": lesson,
+            "part": course.find_part(course.number(lesson)),
             "number": course.number(lesson),
             "title": title(lesson),
             "topics": topics[lesson.stem],
@@ -125,24 +125,18 @@ def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> 
         for lesson in lessons
     ]
     source = os.environ.get("GITHUB_REPOSITORY")  # of the workflow that builds the site
-    values = {"lessons": rows, "tracks": _render_tracks(), "prefetch": prefetch, "source": source}
+    values = {"lessons": rows, "prefetch": prefetch, "source": source}
     _write(folder / "index.html", "index.html", **values)
 
 
-def _render_tracks() -> str:
-    start_page = nbformat.read(course.COURSE / course.START_PAGE, as_version=4)
-    (tracks,) = [cell for cell in start_page.cells if cell.id == "tracks"]
-    return _LINK.sub(r'href="lessons/\1.html', markdown2html(tracks.source))
-
-
 def _write_glossary(folder: Path) -> None:
-    body = markdown2html((course.COURSE / course.GLOSSARY).read_text())
+    cells = nbformat.read(course.COURSE / course.GLOSSARY, as_version=4).cells
+    body = markdown2html("\n\n".join(cell.source for cell in cells))
     _write(folder / "lessons/glossary.html", "glossary.html", body=_link_to_pages(body))
 
 
 def _link_to_pages(html: str) -> str:
-    html = html.replace(f'href="{course.START_PAGE}', 'href="../index.html')
-    return _LINK.sub(r'href="\1.html', html)
+    return _LINK.sub(r'href="\1.html', html).replace('href="index.html', 'href="../index.html')
 
 
 def _write(path: Path, template: str, **values: object) -> None:

@@ -11,14 +11,11 @@ from time import perf_counter
 
 import nbformat
 
+from kvcore import lessons as course
 from scripts.outputs import create_client
 from tests.support import grading
 
-NOTEBOOKS = {
-    match[0].replace("build_", "b"): path
-    for path in sorted((Path(__file__).parents[2] / "course").glob("*.ipynb"))
-    if (match := re.match(r"(build_)?\d+", path.name))
-}
+NOTEBOOKS = {course.number(path): path for path in course.lessons()}
 
 
 def time_cells(path: Path) -> Iterator[tuple[str, float]]:

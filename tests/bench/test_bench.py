@@ -28,5 +28,5 @@ def test_separate_runs_update_their_own_sections_of_the_page(tmp_path):
     assert (before, after) == ("Before", "After\n")
     assert "outdated" not in table
     assert "nats-server R3" in table
-    assert "(01b)" in table
+    assert "(01a)" in table
     assert (docs / "images" / "benchmarks.png").read_bytes().startswith(b"\x89PNG")

@@ -13,7 +13,6 @@ from kvcore.player.widget import PlayerWidget
 player = [each for each in _instances.values() if isinstance(each, PlayerWidget)][-1]
 print(*(f"{each.name} is {each.status}" for each in player.cluster.servers))
 """
-_LIVE = "import ipywidgets.widgets.widget as live; live = live._instances.values()\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +38,7 @@ class Click:
 
 @dataclass(frozen=True, slots=True)
 class Controls:
-    """Buttons, or a slider (`press` is then a key)."""
+    """Buttons to press in each theme."""
 
     light: Click
     dark: Click
@@ -71,14 +70,13 @@ def _predictions(lesson: str, *names: str) -> tuple[Widget, ...]:
     return tuple(Prediction(f"{lesson}.{name}") for name in names)
 
 
-_TESTED = _LIVE + "print(next(w.description for w in live if type(w).__name__ == 'Button'))"
-_SLID = _LIVE + "print(next(w.value for w in live if type(w).__name__ == 'IntSlider'))"
 _REVISION = "print((await kv.get('key')).revision)"
-_PUTS = "for kv in (ann, bo, ann, bo):\n    print((await put(kv, b'pink')).split()[0])"
+_APART = 'await cluster.partition(["n1"], ["n2"], ["n3"])\nbegan'
+_IS_ACKED = "print(isinstance(await attempt(ann.put('tea', b'11')), int))"
 _UNTIL_ACKED = """
-while not (await put(bo, b'rose')).startswith('acked'):
+while not isinstance(await attempt(ann.put('tea', b'11')), int):
     await asyncio.sleep(0.1)
-print((await ann.get('c')).value)
+print((await ann.get('tea')).value)
 """
 _LEFT = """
 kv = await (await cluster.connect()).jetstream().key_value("desk")
@@ -88,33 +86,37 @@ print(f"{cluster.servers[0]}, {60 - len(await kv.keys())} lost")
 LESSONS = {
     "00": Lesson(
         (
-            Controls(
-                Click(("click to test",), "", "✓ PASS: clicked\n", _TESTED),
-                Click(("✓ PASS: clicked",), "", "✓ PASS: clicked, 2 times\n", _TESTED),
-            ),
             *_predictions("00", "leader"),
-            _STEPS,
-            *_predictions("00", "jetstream", "crash"),
             Controls(
-                Click(("server n1", "crash n1"), "crashed", "n1 is crashed\n"),
-                Click(("restart n1",), "leader", "n1 is up\n", hidden="crashed"),
+                Click(("server n1", "restart n1"), "", r"n1 is up .*", hidden="crashed"),
+                Click(("crash n1",), "crashed", r"n1 is crashed .*"),
             ),
+            *_predictions("00", "timeout"),
         ),
+        again=("cluster = Cluster.sim", 'await cluster.crash("n1")', "player("),
     ),
     "01": Lesson(_predictions("01", "bytes", "shown")),
-    "02": Lesson(
+    "02": Lesson(_predictions("02", "revisions", "delete")),
+    "03": Lesson(_predictions("03", "put", "other", "resend")),
+    "04": Lesson((_STEPS, *_predictions("04", "winner", "two"))),
+    "05": Lesson(
+        (*_predictions("05", "ack"), _STEPS, Rerun(), *_predictions("05", "fast", "eight"))
+    ),
+    "06": Lesson(
         (
-            *_predictions("02", "revisions"),
-            Controls(
-                Click(("ArrowLeft",), "bucket flags: 2 entries", "2\n", _SLID),
-                Click(("ArrowRight",), "bucket flags: 3 entries", "3\n", _SLID),
+            *_predictions("06", "cut", "read", "late"),
+            Controls(  # no put succeeds in the minority until the partition heals
+                Click(("server n1", "partition n1 from the others"), "‖", "False\n", _IS_ACKED),
+                Click(("heal the network",), "", "b'11'\n", _UNTIL_ACKED, hidden="‖"),
             ),
-            *_predictions("02", "raw", "delete", "limit", "cut"),
+        ),
+        again=(
+            "cluster = await open_shop()\nann = ",
+            "reconnected = ",
+            "cluster = await cluster.rewind",
         ),
     ),
-    "03": Lesson(
-        _predictions("03", "put", "orders", "other", "wait", "pause"),
-    ),
+    "07": Lesson((*_predictions("07", "after"), Rerun(), *_predictions("07", "leader"))),
     "08": Lesson(
         _predictions("08", "depth", "gone", "expiry", "power", "compact"),
     ),
@@ -125,53 +127,6 @@ LESSONS = {
                 Click(("server n1", "pause n1"), "paused", "n1 is paused\n"),
                 Click(("resume n1",), "leader", "n1 is up\n", hidden="paused"),
             ),
-        ),
-    ),
-    "04": Lesson(
-        (
-            *_predictions("04", "default", "leader"),
-            Controls(
-                Click(("server n5", "crash n5"), "crashed", r".* n5 is crashed\n"),
-                Click(("restart n5",), "", r".* n5 is up\n", hidden="crashed"),
-            ),
-            *_predictions("04", "two"),
-            _STEPS,
-            *_predictions("04", "jitter"),
-            Rerun(),
-        ),
-    ),
-    "05": Lesson(
-        (
-            *_predictions("05", "ack"),
-            _STEPS,
-            *_predictions("05", "one", "two", "late", "fast", "eight", "own"),
-            Rerun(),
-        ),
-    ),
-    "06": Lesson(
-        (
-            *_predictions("06", "cut", "heal", "read", "late"),
-            _STEPS,
-            *_predictions("06", "retry"),
-            Controls(  # the partition of experiment 6: no put succeeds until it heals
-                Click(
-                    ("server n1", "+server n3", "partition n1 n3 from the others"),
-                    "‖",
-                    r"((unknown|error)\n){4}",
-                    _PUTS,
-                ),
-                Click(("heal the network",), "", "b'rose'\n", _UNTIL_ACKED, hidden="‖"),
-            ),
-        ),
-    ),
-    "07": Lesson(
-        (
-            *_predictions("07", "cut"),
-            _STEPS,
-            *_predictions("07", "after"),
-            Rerun(),
-            *_predictions("07", "leader"),
-            _STEPS,
         ),
     ),
     "10": Lesson(
@@ -205,6 +160,9 @@ LESSONS = {
     "b3": Lesson((*_predictions("b3", "fire", "follower", "leader"), _STEPS)),
     "b4": Lesson((*_predictions("b4", "naive", "gap"), _STEPS)),
     "b5": Lesson((*_predictions("b5", "naive"), _STEPS)),
+    "x1": Lesson(_predictions("x1", "half")),
+    "x2": Lesson((*_predictions("x2", "jitter"), Rerun())),
+    "x3": Lesson(_predictions("x3", "messages")),
 }
 
 

@@ -9,9 +9,9 @@ pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]  # one Ju
 
 FEEDBACK = """from kvcore.lab import check, hint, show_source, show_trace
 from kvcore.raft.rules import can_grant_vote
-check("07a", lambda *_: True, seed=1)
-hint("07a")
-show_trace("07a")
+check("x3c", lambda *_: True, seed=1)
+hint("x3c")
+show_trace("x3c")
 show_source(can_grant_vote)"""
 SLOW_CELL = """import os, time
 print("before")

@@ -10,7 +10,7 @@ from typing import assert_never
 
 import pytest
 
-from kvcore.lessons import notebooks, number
+from kvcore.lessons import locate, notebooks, number
 from tests.browser.interactions import LESSONS, Click, Controls, Prediction, Rerun, has_own_controls
 from tests.support.require import require_for
 from tests.support.wait import PAGE_S
@@ -39,7 +39,7 @@ def test_lesson_runs_and_widgets_work(notebook, themes, lab, screenshots):
     name = number(notebook)
     row = LESSONS.get(name)
     assert row, f"lesson {name} has no row in interactions.py"
-    lab.open(notebook.name)
+    lab.open(locate(notebook))
     lab.run_all()
     assert lab.errors() == []
     for begins in row.again:
@@ -110,10 +110,6 @@ def rerun(place, button):
 def perform_click(place, click: Click):
     """Perform the clicks and wait for the diagram to update."""
     for words in click.press:
-        if words.startswith("Arrow"):
-            place.get_by_role("slider").focus()
-            place.page.keyboard.press(words)
-            continue
         if words.lstrip("+").startswith("server "):
             with_shift = ["Shift"] if words.startswith("+") else []
             place.locator(f"[data-key='{words.lstrip('+')}']").click(modifiers=with_shift)

@@ -29,8 +29,8 @@ def test_section_and_exercise_run_after_restart_and_setup(lab):
     )
     assert lab.run("print('kv' in globals())") == "False\n"
 
-    run_sections(SETUP, "Experiment 4", "00a")
+    run_sections(SETUP, "Experiment 2", "(a)")
 
     assert lab.errors() == []
-    assert lab.run("print(entry.value, entry.revision)") == "b'late' 2\n"
-    assert lab.run("print(json.loads(reply.data)['server']['name'])") == "n1\n"
+    assert lab.run("print(entry.value, entry.revision)") == "b'bye' 2\n"
+    assert "NOT ATTEMPTED" in lab.text()

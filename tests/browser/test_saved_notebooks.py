@@ -15,14 +15,13 @@ predict("{}", "Is <a> stored?", ["yes", "no", "only if it is " + "very " * 60 + 
 """
 OTHER_WIDGETS = """
 import ipywidgets
-from kvcore.lab import Cluster, bucket_log, log_slider, player, show_widget
+from kvcore.lab import Cluster, player, show_widget
 from kvcore.viz.plots import display_png
 
 cluster = Cluster.sim(servers=3, seed=1)
 js = (await cluster.connect()).jetstream()
 await (await js.create_key_value(bucket="b", replicas=3)).put("a", b"1")
 display(player(cluster))
-log_slider(await bucket_log(js, "b"))
 show_widget(ipywidgets.interactive(lambda size=1: display_png("", f"size {size}")))
 ipywidgets.Button(description="my own")
 """
@@ -55,14 +54,16 @@ def take_screenshots(lab, folder, name):
         lab.page.screenshot(path=folder / f"{name}-{theme}.png")
 
 
-def test_fresh_lesson_hides_prediction_code_and_explanation(lab, screenshots):
+def test_down_key_stops_at_prediction_and_explanation_is_folded(lab, screenshots):
     lab.open("build_1_store.ipynb")
     lab.run("from kvcore.lab import predict")
-    lab.run_again("# Prediction:")
-    cell = lab.page.locator(".jp-Cell").filter(has=lab.page.locator(".kv-prediction"))
-    cell.evaluate("cell => cell.scrollIntoView({block: 'center'})")
-    cell.locator(".jp-InputPlaceholder").get_by_text("# Prediction:").wait_for()
-    assert not cell.locator(".cm-editor").is_visible()
+    lab.run_again("predict(")
+    index = lab.js("return lesson.content.activeCellIndex--;")
+    lab.js("lesson.content.mode = 'command'; lesson.content.activeCell.node.focus();")
+    lab.page.keyboard.press("ArrowDown")
+    lab.page.wait_for_function(
+        "at => jupyterapp.shell.currentWidget.content.activeCellIndex === at", arg=index
+    )
     explanation = lab.page.locator(".jp-MarkdownCell details").first
     term = explanation.locator("p strong").first
     term.wait_for(state="attached")
@@ -107,12 +108,11 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     lab.enter(*jupyter)
     lab.open(path)
     lab.js("await app.commands.execute('notebook:hide-all-cell-code');")
-    page.get_by_text("model not found").nth(4).wait_for(state="attached")
-    page.locator(".kv-still-note:visible").nth(3).wait_for()
-    prediction, player, slider, plot = page.locator(".kv-still").all()
+    page.get_by_text("model not found").nth(3).wait_for(state="attached")
+    page.locator(".kv-still-note:visible").nth(2).wait_for()
+    prediction, player, plot = page.locator(".kv-still").all()
     assert prediction.locator("li strong").inner_text() == "no"
     assert player.get_by_role("img").is_visible()
-    assert slider.get_by_role("img").is_visible()
     assert plot.get_by_alt_text("size 2").is_visible()
     assert not any(error.is_visible() for error in page.get_by_text(WIDGET_ERROR).all())
     assert lab.js("return lesson.model.getMetadata('widgets');") is None

@@ -8,7 +8,7 @@ import pytest
 
 import kvcore.lab
 import kvcore.testing
-from kvcore.lessons import find_lesson, lessons, notebooks
+from kvcore.lessons import find_lesson, lessons, locate, notebooks
 from tests.browser.conftest import FLAGS, ROOT
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
 from tests.support.jupyterlab import Lab
@@ -20,11 +20,13 @@ pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("si
 
 IS_ONLINE = os.environ.get("KVCORE_ONLINE") == "1"
 LESSON = "00_start_here.ipynb"
-WRONG = "import time\nasync def get_server_info(nc): return 'n1', str(time.time())\n"
-RIGHT = """import json
-async def get_server_info(nc):
-    answer = json.loads((await nc.request('$SYS.REQ.SERVER.PING', b'')).data)
-    return answer['server']['name'], answer['statsz']['start']
+WRONG = "async def get_text(kv, key): return 'always the same'\n"
+RIGHT = """from nats.js.errors import KeyNotFoundError
+async def get_text(kv, key):
+    try:
+        return ((await kv.get(key)).value or b'').decode(errors='replace')
+    except KeyNotFoundError:
+        return None
 """
 EXPERIMENT = """from kvcore.lab import Cluster, run, sweeps
 async def connect():
@@ -32,7 +34,7 @@ async def connect():
 with sweeps._open_text_bar(1):
     print(run(connect()))
 """
-CHECK = "from kvcore.lab import check\ncheck('00a', get_server_info)"
+CHECK = "from kvcore.lab import check\ncheck('01a', get_text)"
 
 
 @pytest.fixture(scope="session")
@@ -91,8 +93,8 @@ def test_home_page_animates_and_links_to_first_lesson(site, page, screenshots):
     link = page.get_by_role("link", name="Run lesson 00 here").first.get_attribute("href")
     assert link.startswith(f"live/lab/index.html?path=work/{LESSON}&")
     assert page.locator("table.lessons tbody tr").count() == len(lessons())
-    first_essential = page.locator(".tracks td a").first.get_attribute("href")
-    assert first_essential == "lessons/00_start_here.html"
+    link = page.get_by_role("link", name="Run lesson x1 here").get_attribute("href")
+    assert link.startswith("live/lab/index.html?path=work/extras/extra_1_")
 
 
 @pytest.mark.parametrize(
@@ -110,7 +112,7 @@ def test_api_reference_documents_every_export(site, page, link, module):
 def test_lesson_page_has_outputs_player_and_valid_links(site, page):
     _, base = site
     page.goto(f"{base}/lessons/02_buckets_and_streams.html")
-    assert "1 $KV.flags.a b'red'" in page.locator("main").inner_text()
+    assert "1 $KV.flags.a b'on'" in page.locator("main").inner_text()
     page.locator("iframe").scroll_into_view_if_needed()  # it loads lazily
     shown = page.frame_locator("iframe")
     moment = shown.locator(".now").inner_text()
@@ -129,15 +131,16 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     lab = open_lesson(page, address)
     lab.run_all()
     assert lab.errors() == []
-    assert "put returns revision 1" in lab.text()
-
-    crashed = page.locator('.kv-player [data-key="server n1"]:has-text("crashed")')
-    page.locator('.kv-player [data-key="server n1"]').last.click()
-    page.get_by_role("button", name="crash n1").click()
-    crashed.first.wait_for()
+    assert "happened   hello" in lab.text()
 
     lab.run("cluster = Cluster.sim(servers=3, seed=3)\nplayer(cluster)")
-    cut = page.locator(".kv-player").last.locator(".scene .lost-edge").first
+    shown = page.locator(".kv-player").nth(1)
+    shown.locator('[data-key="server n1"]').click()
+    shown.get_by_role("button", name="crash n1").click()
+    shown.locator('[data-key="server n1"]:has-text("crashed")').wait_for()
+    lab.run("await cluster.restart('n1')")
+
+    cut = shown.locator(".scene .lost-edge").first
     lab.run("await cluster.partition(['n1'], ['n2', 'n3'])")
     cut.wait_for(state="attached")
     lab.run("await cluster.heal()")
@@ -155,17 +158,17 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     page.locator(".kv-progress").wait_for(state="detached")
 
     lab.js("await app.commands.execute('docmanager:save');")
-    count = len(notebooks()) + 1  # and the start page
+    count = len(notebooks()) + 2  # and the start page and the glossary
     assert f"{count} notebooks" in lab.run("from kvcore.lab import pack_work\npack_work()")
     packed = lab.js("return (await app.serviceManager.contents.get('work/work.zip')).size;")
-    assert packed > 100_000
+    assert packed > 50_000
 
     served = folder / "live/files/work" / LESSON
     served.write_text(served.read_text().replace("survives a crash", "survives an update"))
     lab = open_lesson(page, address)
-    assert "get_server_info(nc): return 'n1'" in lab.text()
-    lab.run("from kvcore.lab import progress\nprogress('00')")
-    page.get_by_role("row", name="00a ✓ passed").last.wait_for(state="attached")
+    assert "always the same" in lab.text()
+    lab.run("from kvcore.lab import progress\nprogress('01')")
+    page.get_by_role("row", name="01a ✓ passed").last.wait_for(state="attached")
 
 
 @pytest.mark.parametrize(
@@ -176,7 +179,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
 def test_a_notebook_runs_in_jupyterlite(site, page, notebook, record_property):
     """Offline, tests/lessons/test_pyodide.py covers the other notebooks at a lower cost."""
     _, base = site
-    lab = open_lesson(page, f"{base}/live/lab/index.html?path=work/{notebook.name}")
+    lab = open_lesson(page, f"{base}/live/lab/index.html?path=work/{locate(notebook)}")
     skipped = [] if IS_ONLINE else find_analysis_cells(notebook)
     record_property(SKIPPED_CELLS, len(skipped))
     for cell_id in skipped:
@@ -233,4 +236,4 @@ def test_a_lesson_runs_in_firefox(site):
         check=False,
         timeout=HANG_S,
     )
-    assert "a new put returns revision 2" in done.stdout, done.stderr
+    assert "happened   hello" in done.stdout, done.stderr

@@ -9,7 +9,7 @@ import yaml
 from kvcore.classroom import submissions
 from kvcore.classroom.submissions import SubmissionError, read_lesson
 from kvcore.cli.app import app
-from kvcore.lessons import lessons
+from kvcore.lessons import lessons, locate
 
 NOTEBOOK = json.dumps({"cells": [{"cell_type": "code", "source": ["x = 1"]}]})
 
@@ -24,7 +24,7 @@ def write_archive(path, files):
 def test_handout_has_no_outputs_and_grades_the_chosen_lessons(tmp_path):
     assert app(["handout", str(tmp_path), "--lesson=3", "--lesson=b1"]) == 0
     for lesson in lessons():
-        cells = json.loads((tmp_path / lesson.name).read_bytes())["cells"]
+        cells = json.loads((tmp_path / locate(lesson)).read_bytes())["cells"]
         assert not any(cell.get("outputs") for cell in cells)
     workflow = yaml.safe_load((tmp_path / ".github/workflows/classroom.yml").read_text())
     commands = [step.get("run", "") for step in workflow["jobs"]["grade"]["steps"]]

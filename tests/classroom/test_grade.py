@@ -88,11 +88,12 @@ def test_grades_mixed_class():
 
 @pytest.mark.slow
 def test_grades_async_answer_and_half_done_quiz():
-    lesson = find_lesson("00")
-    erase_two = "\nafter_crash |= dict.fromkeys(list(after_crash)[:2], ...)"
-    submit("ada", [read_solution("00a"), read_solution("00c") + erase_two], lesson)
+    lesson = find_lesson("06")
+    erase = "\noutcomes |= dict.fromkeys(list(outcomes)[:3], ...)"
+    submit("ada", [read_solution("06a") + erase, read_solution("06b")], lesson)
     row = grade_class(lesson=lesson)["ada"]
-    assert list(row.values()) == ["ada", "1", "0", "0.5", "1.5", "3", "ok"]
+    assert float(row["06a"]) == pytest.approx(4 / 7, abs=0.01)
+    assert (row["06b"], row["possible"], row["status"]) == ("1", "2", "ok")
 
 
 @pytest.mark.slow

@@ -35,7 +35,7 @@ def test_imported_solution_earns_nothing(scorer):
 
 
 def test_quiz_reference_earns_nothing(scorer):
-    assert scorer.score("00c", {"after_crash": dict(scorer.use("00c", {}))}) == 0
+    assert scorer.score("00a", {"after_crash": dict(scorer.use("00a", {}))}) == 0
 
 
 def test_own_answer_keeps_credit_through_use(scorer):
@@ -69,9 +69,9 @@ def test_answer_counts_under_another_name(scorer):
 
 @pytest.mark.parametrize("first_answer", [..., "lost", None])
 def test_quiz_earns_credit_per_question(scorer, first_answer):
-    answers = write_solution("00c")["after_crash"]
+    answers = write_solution("00a")["after_crash"]
     answers[next(iter(answers))] = first_answer
-    assert scorer.score("00c", {"after_crash": answers}) == (len(answers) - 1) / len(answers)
+    assert scorer.score("00a", {"after_crash": answers}) == (len(answers) - 1) / len(answers)
 
 
 def test_check_gets_instructors_seeds_and_student_id(scorer, monkeypatch):

@@ -8,9 +8,10 @@ import sys
 
 import pytest
 
+from kvcore.cluster import NotSupportedError
 from kvcore.cluster.docker import engine as docker_engine
 from kvcore.cluster.docker.engine import CLUSTER, OWNER
-from kvcore.lab import Cluster, NotSupportedError
+from kvcore.lab import Cluster
 from tests.support.require import ROOT
 from tests.support.wait import HANG_S, eventually
 

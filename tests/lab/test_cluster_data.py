@@ -10,16 +10,8 @@ import pytest
 from nats.errors import Error as NatsError
 
 from kvcore import limits
-from kvcore.lab import (
-    Cluster,
-    NotSupportedError,
-    group_logs,
-    group_servers,
-    group_steps,
-    group_timeline,
-    player,
-    run,
-)
+from kvcore.cluster import NotSupportedError
+from kvcore.lab import Cluster, player, run, timeline
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.faults.operations import History
 from kvcore.sim.runtime.clock import to_timestamp
@@ -211,15 +203,13 @@ def test_every_time_argument_takes_seconds_or_a_datetime_and_rejects_the_future(
         seconds, date = cluster.time(), cluster.now()
         await kv.put("key", b"value")
         assert cluster.to_seconds(date) == pytest.approx(seconds, abs=1e-6)
-        assert group_timeline(cluster, "b", since=date).messages
+        assert "ann put value" in timeline(cluster, "b", since=date).alt
         calls = (
             lambda time: cluster.operations(since=time),
             lambda time: cluster.messages(since=time),
             lambda time: cluster.raft_states("b", since=time),
-            lambda time: group_logs(cluster, "b", at=time),
-            lambda time: group_servers(cluster, "b", at=time),
-            lambda time: group_steps(cluster, "b", since=time),
-            lambda time: group_timeline(cluster, "b", since=0, until=time),
+            lambda time: timeline(cluster, "b", since=time),
+            lambda time: timeline(cluster, "b", since=0, until=time),
             lambda time: player(cluster, since=time),
         )
         for call in calls:

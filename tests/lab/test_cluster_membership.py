@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from kvcore.cluster import run_isolated
-from kvcore.lab import Cluster, NotSupportedError, run
+from kvcore.cluster import NotSupportedError, run_isolated
+from kvcore.lab import Cluster, run
 from kvcore.storage.base import StorageError
 
 

@@ -9,18 +9,12 @@ from nats.errors import TimeoutError as NatsTimeoutError
 
 from kvcore.cluster import run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.diagrams.client_calls import record
-from kvcore.lab.diagrams.cluster_diagrams import group_servers, server_cards
-from kvcore.lab.diagrams.group_diagrams import (
-    group_logs,
-    group_pointers,
-    group_steps,
-    group_timeline,
-    overview,
-)
+from kvcore.lab import logs, overview
+from kvcore.lab.diagrams.messages import collect_timeline
+from kvcore.lab.diagrams.raft_logs import group_logs
+from kvcore.lab.diagrams.servers import group_servers, server_cards
 from kvcore.sim.simulation import Simulation
-from kvcore.viz.ring import server_ring
-from kvcore.viz.serverlogs import LogEntry, server_logs
+from kvcore.viz.serverlogs import LogEntry
 from kvcore.viz.spacetime import space_time_diagram
 from kvcore.viz.text_width import width
 
@@ -53,7 +47,6 @@ def partition_run():
             for client, name in (("A", seen.old), ("B", others[-1]))
         ]
         left, right = [await each.jetstream(timeout=0.6).key_value("b") for each in (one, two)]
-        seen.wire = record(cluster, A=one, B=two)
         seen.since = cluster.time()
         seen.first = await put(left, "a", b"1")
         await asyncio.sleep(0.05)
@@ -78,22 +71,18 @@ def partition_run():
 
 @pytest.fixture(scope="module")
 def timeline(partition_run):
-    return group_timeline(
-        partition_run.cluster,
-        "b",
-        since=partition_run.since,
-        wire=partition_run.wire,
-        servers=[*partition_run.minority, *partition_run.majority],
-    )
+    cluster = partition_run.cluster
+    start = cluster.to_timestamp(partition_run.since)
+    return collect_timeline(cluster.simulation, "b", start, cluster.simulation.now)
 
 
 def test_timeline_has_partition_leaders_and_write_outcomes(partition_run, timeline):
     assert (partition_run.first, partition_run.left, partition_run.right) == (1, "unknown", 2)
     assert [(each.label, each.outcome) for each in timeline.operations] == [
-        ("put 1 → #1", "ok"),
+        ("put 1 → rev 1", "ok"),
         ("put 2 ?", "unknown"),
-        ("put 3 → #2", "ok"),
-        ("put 4 → #3", "ok"),
+        ("put 3 → rev 2", "ok"),
+        ("put 4 → rev 3", "ok"),
     ]
     assert [each.server for each in timeline.operations][:2] == [
         partition_run.old,
@@ -130,12 +119,6 @@ def test_follower_forwards_put_to_leader(partition_run, timeline):
     assert (follower, leader) in passed
 
 
-def test_batched_entries_form_one_step(partition_run):
-    steps = group_steps(partition_run.cluster, "b", since=partition_run.apart)
-    told = [step.action for step in steps if step.actor == partition_run.old]
-    assert "appends entries 4 to 5 to its log" in told
-
-
 def test_minority_write_is_uncommitted_then_truncated(partition_run):
     apart = {
         each.name: each for each in group_logs(partition_run.cluster, "b", at=partition_run.apart)
@@ -164,31 +147,26 @@ def test_the_nodes_have_terms_votes_and_timers(partition_run):
     assert f"{leader.name} is leader in term {leader.term}" in partition_run.outside.alt
 
 
-def test_pre_candidate_has_no_votes_from_earlier_term(partition_run):
-    apart = {
-        each.name: each
-        for each in group_servers(partition_run.cluster, "b", at=partition_run.apart)
-    }
-    assert apart[partition_run.old].role == "pre-candidate"
-    assert apart[partition_run.old].votes == 0
-
-
 def test_match_and_next_index_agree_with_logs(partition_run):
-    pointers = group_pointers(partition_run.cluster, "b")
-    logs = {each.name: each for each in group_logs(partition_run.cluster, "b")}
-    leader = next(each.name for each in logs.values() if each.role == "leader")
-    assert {each.server for each in pointers} == set(partition_run.names) - {leader}
-    ends = {each.match for each in pointers}
-    assert ends == {logs[leader].entries[-1].index}
-    assert all(each.next == each.match + 1 for each in pointers)
+    rows = logs(partition_run.cluster, "b", indexes=True).table.rows
+    last = max(int(row[1]) for row in rows if row[1])
+    progress = [row[3] for row in rows if row[4] == "pointers"]
+    assert progress == [f"match {last}, next {last + 1}"] * 4
 
 
-def test_diagrams_fit_and_are_deterministic(partition_run, timeline):
-    nodes = group_servers(partition_run.cluster, "b")
+def test_lanes_are_grouped_by_side_and_lost_messages_end_at_the_partition(partition_run, timeline):
+    assert timeline.lanes == ("A", "B", *partition_run.minority, *partition_run.majority)
+    root = ET.fromstring(space_time_diagram(timeline).svg)
+    lines = [each.attrib for each in root.iter(f"{SVG}line") if "lost-edge" in each.get("class")]
+    barrier = [float(line["y1"]) for line in lines if line["y1"] == line["y2"]]
+    ends = {float(line["y2"]) for line in lines if line["y1"] != line["y2"]}
+    assert ends == {sum(barrier) / 2}
+
+
+def test_diagrams_fit(partition_run, timeline):
     for picture in (
         space_time_diagram(timeline, title="A partition"),
-        server_logs(group_logs(partition_run.cluster, "b")),
-        server_ring(nodes),
+        logs(partition_run.cluster, "b"),
         partition_run.cards_apart,
     ):
         for text in ET.fromstring(picture.svg).iter(f"{SVG}text"):
@@ -196,14 +174,6 @@ def test_diagrams_fit_and_are_deterministic(partition_run, timeline):
             shift = {"end": wide, "middle": wide / 2}.get(text.get("text-anchor"), 0)
             left = float(text.get("x")) - shift
             assert 0 <= left <= left + wide <= 721, text.text
-    again = group_timeline(
-        partition_run.cluster,
-        "b",
-        since=partition_run.since,
-        wire=partition_run.wire,
-        servers=[*partition_run.minority, *partition_run.majority],
-    )
-    assert space_time_diagram(again).svg == space_time_diagram(timeline).svg
 
 
 def test_card_shows_storage_engine():
@@ -239,7 +209,7 @@ def test_entries_lost_in_power_cut_appear_truncated():
     real, told = run_isolated(script, seed=1, servers=3, sync="never")
     there = [(place.index, place.term) for place in real.log]
     assert [(e.index, e.term) for e in told.entries if e.index >= there[0][0]] == there
-    assert told.truncated
+    assert told.removal_label == "lost"
     assert real.last_index < told.truncated[-1].index
 
 
@@ -270,11 +240,11 @@ def test_timeline_shows_read_index_round_but_not_heartbeats():
         kv = await nc.jetstream().create_key_value(bucket="b", replicas=3, direct=True)
         await kv.put("a", b"1")
         await asyncio.sleep(0.5)
-        began = cluster.time()
+        began = cluster.simulation.now
         await kv.get("a")
         await asyncio.sleep(0.5)
         leader = await cluster.leader("b")
-        return leader, group_timeline(cluster, "b", since=began)
+        return leader, collect_timeline(cluster.simulation, "b", began, cluster.simulation.now)
 
     leader, timeline = run_isolated(script, seed=1, servers=3)
     others = sorted({"n1", "n2", "n3"} - {leader})

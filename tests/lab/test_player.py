@@ -505,6 +505,35 @@ def test_rejected_vote_names_missing_entry():
     assert replica["refusals"] == {other: f"the log of {late} lacks #3"}
 
 
+def describe_failover(fail, revive):
+    """Return the event texts of a run in which the leader, n1, fails and comes back."""
+
+    async def main():
+        await (await bucket(simulation)).put("a", b"1")
+        fail(simulation, "n1")
+        await asyncio.sleep(1)
+        revive(simulation, "n1")
+        await asyncio.sleep(0.1)
+
+    with Simulation(3, seed=6) as simulation:
+        simulation.run(main())
+        reader = EventReader(simulation)
+        reader.read()
+    return "\n".join(each.text for each in reader.recording.events if each.group == GROUP)
+
+
+def test_election_after_a_crash_names_the_closed_connection():
+    text = describe_failover(Simulation.crash, Simulation.restart)
+    assert "campaigns early: its connection to the leader, n1, has closed" in text
+
+
+def test_election_after_a_pause_names_the_timer_and_late_requests_are_out_of_date():
+    text = describe_failover(Simulation.pause, Simulation.resume)
+    assert "its election timer expired" in text
+    assert "campaigns early" not in text
+    assert "no, because the request is out of date: term 3 has had its election" in text
+
+
 def read_final_state(simulation):
     reader = EventReader(simulation)
     reader.read()

@@ -1,10 +1,11 @@
 import errno
 import json
+import re
 
 import pytest
 
-from kvcore.lab import check, hint, progress, progress_file, progress_frame
-from kvcore.lessons import MANIFEST, lessons, number
+from kvcore.lab import check, hint, progress, progress_file
+from kvcore.lessons import MANIFEST
 
 
 @pytest.fixture
@@ -137,24 +138,38 @@ def test_progress_lists_what_was_tried(file, capsys, sample_course):
     ]
 
 
-@pytest.mark.parametrize(("is_passed", "suggested"), [(False, "04d"), (True, "05a")])
-def test_course_progress_continues_from_the_furthest_attempt(file, capsys, is_passed, suggested):
-    progress_file.add_attempt("04d", passed=is_passed)
-    progress()
-    assert f"Next: exercise {suggested}" in capsys.readouterr().out
-
-
 @pytest.mark.parametrize("lesson", ["99", "0", 2])
 def test_progress_rejects_an_unknown_lesson(file, lesson):
     with pytest.raises(LookupError, match="no lesson"):
         progress(lesson)
 
 
-def test_progress_frame_includes_unattempted_exercises(file):
-    progress_file.add_attempt("02a", passed=True)
-    progress_file.save_hint("02a", 2)
-    frame = progress_frame()
-    assert list(frame.lesson.unique()) == [number(path) for path in lessons()]
-    assert frame[frame.attempts > 0].to_dict("records") == [
-        {"lesson": "02", "exercise": "02a", "passed": True, "attempts": 1, "hints": 2}
-    ]
+@pytest.mark.parametrize(
+    ("passed", "tried", "suggested"),
+    [
+        ("", "", "00a"),
+        ("00a", "04b", "04b"),
+        ("04b", "", "05a"),
+        ("b1a 02a", "", "02b"),  # the latest attempt counts, not the furthest
+        ("07b", "", "00a"),  # finish the part first
+        ("08a", "", "08b"),
+        ("00a x1a", "", "01a"),
+    ],
+)
+def test_progress_suggests_the_next_exercise_of_the_current_part(
+    file, capsys, passed, tried, suggested
+):
+    for name in (*passed.split(), *tried.split()):
+        progress_file.add_attempt(name, passed=name in passed)
+    progress()
+    assert f"Next: exercise {suggested}" in capsys.readouterr().out
+
+
+def test_progress_counts_by_part(file, capsys):
+    progress_file.add_attempt("07a", passed=True)
+    progress_file.add_attempt("08a", passed=False)
+    progress()
+    _, _, first, second, *others = capsys.readouterr().out.splitlines()
+    assert re.fullmatch(r"Part I: .* 1 of 13", first)
+    assert re.fullmatch(r"Part II: .* 0 of \d+ +08a", second)
+    assert len(others) == 3

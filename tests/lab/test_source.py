@@ -27,7 +27,7 @@ def test_external_source_shows_no_absolute_path():
     assert format_source(test_a_docstring_can_be_left_out).startswith("# test_source.py\n")
 
 
-@pytest.mark.parametrize("name", ["check", "hint", "predict", "progress", "reveal", "show", "use"])
+@pytest.mark.parametrize("name", kvcore.lab.__all__)
 def test_submodules_do_not_shadow_lab_exports(name):
     assert callable(getattr(kvcore.lab, name))
     assert name in dir(kvcore.lab)

@@ -6,7 +6,8 @@ import signal
 import pandas as pd
 import pytest
 
-from kvcore.lab import Cluster, NotSupportedError, run, sweep
+from kvcore.cluster import NotSupportedError
+from kvcore.lab import Cluster, run, sweep
 
 
 async def measure(replicas=1, seed=1):

@@ -22,6 +22,8 @@ def places(tmp_path, monkeypatch):
 def test_unpack_restores_notebooks_and_progress(places):
     there = places("browser")
     (there / "02_lesson.ipynb").write_text("my answer")
+    (there / "extras").mkdir()
+    (there / "extras/extra_1.ipynb").write_text("my other answer")
     progress_file.add_attempt("02a", passed=True)
     progress_file.save_prediction("02.next", "4")
     pack_work()
@@ -31,6 +33,7 @@ def test_unpack_restores_notebooks_and_progress(places):
     (here / "work.zip").write_bytes(archive)
     unpack_work()
     assert (here / "02_lesson.ipynb").read_text() == "my answer"
+    assert (here / "extras/extra_1.ipynb").read_text() == "my other answer"
     assert progress_file.exercise("02a").passed
     assert progress_file.prediction("02.next") == "4"
 

@@ -1,6 +1,6 @@
 """The lesson notebooks run unchanged on real nats-server processes.
 
-Outputs must match the stored simulator outputs after names, times and revisions are masked. The
+Outputs must match the stored simulator outputs after names and times are masked. The
 exceptions are skipped cells and cells that the NATS comparison table lists as different.
 """
 
@@ -17,9 +17,7 @@ from tests.support.require import require
 from tests.support.servers import running
 
 ROOT = Path(__file__).resolve().parents[2]
-WHOLE = ("01", "02", "03", "08", "09", "11", "13")
-# Lesson 04 expects an ack within 0.4 s.
-CLIENT_CELLS = (pytest.param("04", marks=pytest.mark.serial), "06", "07", "12")
+LESSONS = ("01", "02", "03", "04", "08", "09", "11", "12", "13")
 NATS = "nats-processes"
 LACKS = {
     NATS: ("power_cut", "partition", "heal", "cut", "swap", "rewind"),
@@ -27,13 +25,10 @@ LACKS = {
 }
 
 _MASKS = (
-    (re.compile(r"HMSG me 1 \d+ \d+"), "HMSG me 1 <bytes>"),  # timestamps vary in length
     (re.compile(r"_INBOX\.\S+"), "<inbox>"),
     (re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z"), "<time>"),
     (re.compile(r"(\$JS\.ACK\.\w+)\.\w+\.([\d.]+)\.\d{19}\."), r"\1.<consumer>.\2.<time>."),
 )
-# In 03 a cell is skipped and puts nothing, so that later revisions are smaller.
-_REVISIONS = re.compile(r"(?i)(sequence(?:': '|: )|stored as |revision |update: +)\d+")
 
 
 class FakeCluster:
@@ -65,10 +60,10 @@ def text(cell):
     return "".join(shown)
 
 
-def masked(lesson, shown):
+def masked(shown):
     for pattern, mask in _MASKS:
         shown = pattern.sub(mask, shown)
-    return _REVISIONS.sub(r"\1<revision>", shown) if lesson == "03" else shown
+    return shown
 
 
 def run_on_nats(lesson, **environment):
@@ -77,19 +72,22 @@ def run_on_nats(lesson, **environment):
 
 
 @pytest.mark.nats
-@pytest.mark.parametrize("lesson", [*WHOLE, *CLIENT_CELLS])
+@pytest.mark.parametrize("lesson", LESSONS)
 def test_a_lesson_runs_on_nats_servers_from_the_same_notebook(lesson, monkeypatch):
     require("go")
     monkeypatch.delenv("NATS_URL", raising=False)
     after = run_on_nats(lesson)
     assert_only_unsupported_cells_skipped(lesson, after, NATS)
     assert_outputs_match(lesson, after)
-    if lesson in EXTRA_CHECKS:
-        EXTRA_CHECKS[lesson]({cell.id: text(cell) for cell in code(after)})
+    if lesson == "03":  # the number of lost updates varies, but every put is stored
+        (race,) = [text(cell) for cell in code(after) if cell.id == "eight"]
+        assert (
+            50 <= int(re.match(r"400 puts were stored, and the counter is (\d+)", race)[1]) <= 400
+        )
 
 
 @pytest.mark.nats
-@pytest.mark.parametrize("lesson", ["03", "11"])
+@pytest.mark.parametrize("lesson", ["02", "03", "11"])
 def test_external_nats_skips_disruptive_cells(lesson, tmp_path):
     require("go")
     with running("nats-server", store=tmp_path / "store") as server:
@@ -132,7 +130,7 @@ def assert_outputs_match(lesson, notebook):
         is_replica_table = "The animation needs the simulator" in text(cell)
         if f"{lesson} {cell.id}" not in may_differ and not is_replica_table:
             before = plain(text(stored[cell.id]))
-            assert masked(lesson, plain(text(cell))) == masked(lesson, before), cell.id
+            assert masked(plain(text(cell))) == masked(before), cell.id
 
 
 def plain(shown):
@@ -140,28 +138,8 @@ def plain(shown):
     return re.sub(r"\n+", "\n", shown).strip()
 
 
-def check_lesson_03(shown):
-    """Check the deterministic results: every put is acked, and `update` loses no increment."""
-    assert "puts stored and acknowledged: 400" in shown["cell-06"]
-    assert 50 <= int(shown["cell-06"].rpartition(":")[2]) <= 400
-    assert re.search(r"with update +400 +0", shown["cell-26"])
-    assert "paused: nats: timeout" in shown["cell-32"]
-    assert "happened   yes" in shown["cell-32"]
-
-
-def check_lesson_04(shown):
-    """Check that no put is acked immediately after the leader crashes."""
-    assert shown["cell-05"].splitlines()[1].split() == ["happened", "1"]
-    assert "the leader, has crashed. Put: not acked" in shown["cell-10"]
-    assert re.search(r"n\d, a follower, has crashed. Put: acked as revision 2", shown["cell-10"])
-    assert re.search(r"n\d +up +leader", shown["cell-12"])
-
-
-EXTRA_CHECKS = {"03": check_lesson_03, "04": check_lesson_04}
-
-
-@pytest.mark.parametrize(("backend", "most"), [(NATS, {}), ("nats", {"04": 8})])
-def test_at_most_five_experiment_cells_of_a_lesson_are_skipped(backend, most):
+@pytest.mark.parametrize("backend", [NATS, "nats"])
+def test_at_most_five_experiment_cells_of_a_lesson_are_skipped(backend):
     for each in sorted((ROOT / "course").glob("[0-9]*.ipynb")):
         cells = code(nbformat.read(each, as_version=4))
         cells = [cell for cell in cells if "analysis" not in cell.metadata.get("tags", [])]
@@ -170,7 +148,7 @@ def test_at_most_five_experiment_cells_of_a_lesson_are_skipped(backend, most):
             for cell in cells
             if get_skip_reason(cell.source, FakeCluster(backend, LACKS[backend]))
         ]
-        assert len(skipped) <= most.get(each.name[:2], 5), skipped
+        assert len(skipped) <= 5, skipped
 
 
 def test_cell_is_skipped_only_when_backend_lacks_method():

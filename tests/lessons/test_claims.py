@@ -35,7 +35,7 @@ def test_claims_and_lessons_cover_each_other():
     [
         ("cells", [], "no lesson tries"),
         ("cells", ["00 cell-99"], "no cell that prints something: 00 cell-99"),
-        ("cells", ["01 cell-04"], "lesson 00 tries no claim"),
+        ("cells", ["01 add"], "lesson 00 tries no claim"),
     ],
 )
 def test_detects_invalid_claims_list(field, value, said):

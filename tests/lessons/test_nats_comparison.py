@@ -20,10 +20,6 @@ from nats.js.errors import APIError, BucketNotFoundError, NoKeysError, NoStreamR
 from kvcore.cluster import Cluster, run_isolated
 from kvcore.cluster.programs import free_ports
 from kvcore.cluster.remote import run_and_close
-from kvcourse.exercises.lesson07_reads.on_nats import (
-    count_puts_until_stale,
-    read_from_deposed_leader,
-)
 from kvcourse.exercises.lesson16_real_nats.comparison import (
     EXPECTATIONS,
     NATS_VERSION,
@@ -31,6 +27,10 @@ from kvcourse.exercises.lesson16_real_nats.comparison import (
     expected,
 )
 from tests.support.require import require
+from tests.support.stale_reads import (
+    count_puts_until_stale,
+    read_from_deposed_leader,
+)
 from tests.support.wait import HANG_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -115,8 +115,6 @@ def test_table_filters_and_columns():
     assert list(expectations().columns) == ["kvcore", f"nats-server {NATS_VERSION}"]
     assert list(expectations(why=True).columns[2:]) == ["why", "shown in"]
     assert topics() == [row.topic for row in EXPECTATIONS]
-    assert expected("discard").topic in topics(cell="11")
-    assert topics(cell="11 cell-05") == [expected("discard").topic]
     assert expected("election").topic in topics(differing=True)
     assert expected("discard").topic in topics(differing=False)
     assert len(topics(differing=True)) + len(topics(differing=False)) == len(EXPECTATIONS)

@@ -2,10 +2,9 @@
 
 import re
 
-from kvcore.lessons import COURSE, GLOSSARY, START_PAGE, lessons
+import kvcore.lab
+from kvcore.lessons import COURSE, GLOSSARY, START_PAGE, find_lesson, lessons, locate
 from tests.lessons.test_structure import NOTEBOOKS, cells, each_notebook, read
-
-TERMS = re.findall(r"^## (.+)", (COURSE / GLOSSARY).read_text(), re.MULTILINE)
 
 
 def read_prose(path):
@@ -20,16 +19,22 @@ def list_links(text):
 
 def test_start_page_lists_every_lesson_with_its_duration():
     course_map = read_prose(COURSE / START_PAGE).partition("## Course map")[2]
-    listed = re.findall(r"\]\((\w+\.ipynb)\) \|.*\| (\d+) \|", course_map)
-    stated = [(path.name, re.search(r"Time: (\d+)", read_prose(path))[1]) for path in lessons()]
+    listed = re.findall(r"\]\(([\w/]+\.ipynb)\) \|.*\| (\d+) \|", course_map)
+    stated = [(locate(path), re.search(r"Time: (\d+)", read_prose(path))[1]) for path in lessons()]
     assert listed == stated
+    half_hours = round(sum(int(minutes) for _, minutes in listed[:8]) / 30)
+    for path in (COURSE / START_PAGE, COURSE.parent / "README.md", COURSE / "INSTRUCTOR.md"):
+        assert f"about {half_hours / 2:g} hours" in read_prose(path), "the duration of Part I"
 
 
 @each_notebook
 def test_notebook_links_to_its_neighbors_at_both_ends(path):
-    names = [each.name for each in NOTEBOOKS]
-    index = names.index(path.name)
-    expected = [*names[:index][-1:], START_PAGE, GLOSSARY, *names[index + 1 :][:1]]
+    names = [each.name for each in NOTEBOOKS if each.parent == COURSE]
+    if path.name in names:
+        index = names.index(path.name)
+        expected = [*names[:index][-1:], START_PAGE, GLOSSARY, *names[index + 1 :][:1]]
+    else:
+        expected = [f"../{START_PAGE}", f"../{GLOSSARY}"]
     first, *_, last = read(path).cells
     assert list_links(first.source)[: len(expected)] == expected
     assert list_links(last.source) == expected
@@ -39,7 +44,7 @@ def test_links_lead_to_existing_files_and_headings():
     for path in [*NOTEBOOKS, COURSE / START_PAGE, COURSE / GLOSSARY]:
         for link in list_links(read_prose(path)):
             name, _, fragment = link.partition("#")
-            target = COURSE / name if name else path
+            target = path.parent / name if name else path
             assert target.exists(), (path.name, link)
             if fragment:
                 headings = re.findall(r"^#+ (.+)", read_prose(target), re.MULTILINE)
@@ -47,6 +52,13 @@ def test_links_lead_to_existing_files_and_headings():
 
 
 def test_glossary_is_alphabetical_and_each_term_is_linked():
-    assert sorted(set(TERMS), key=str.lower) == TERMS
-    links = {link for path in lessons() for link in list_links(read_prose(path))}
-    assert [term for term in TERMS if f"{GLOSSARY}#{term.replace(' ', '-')}" not in links] == []
+    terms = re.findall(r"^## (.+)", read_prose(COURSE / GLOSSARY), re.MULTILINE)
+    assert sorted(set(terms), key=str.lower) == terms
+    prose = "".join(map(read_prose, lessons()))
+    assert [term for term in terms if f"{GLOSSARY}#{term.replace(' ', '-')})" not in prose] == []
+
+
+def test_playground_reference_lists_the_whole_notebook_api():
+    reference = read_prose(find_lesson("playground")).partition("## API reference")[2]
+    missing = [name for name in kvcore.lab.__all__ if not re.search(rf"[` ]{name}[(.]", reference)]
+    assert missing == []

@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from kvcore.lab import group_logs
 from kvcore.lab.checks.simulated_check import in_simulation
+from kvcore.lab.diagrams.raft_logs import group_logs
 from kvcore.raft.rules import PAPER
-from kvcourse.exercises.lesson06_partitions import scenarios
+from kvcourse.exercises.extra3_raft_rules.commit_trial import try_rule
 from kvcourse.exercises.lesson06_partitions.a_write_outcomes import run_six_writes
 from kvcourse.exercises.lesson06_partitions.scenarios import BUCKET, PartitionScenario
 
@@ -26,23 +26,12 @@ def test_write_outcomes_across_two_partitions_match_exercise(seed):
 
 
 @each_seed
-@pytest.mark.parametrize("first", ["n1 n2 n3", "n2 n3 n4", "n1 n4 n5"])
-def test_majority_with_unacked_put_commits_it_later(first, seed):
-    assert scenarios.heal_first(*first.split(), seed=seed) == "green"
-
-
-@each_seed
-def test_majority_without_unacked_put_truncates_it(seed):
-    assert scenarios.heal_first("n3", "n4", "n5", seed=seed) == "red"
-
-
-@each_seed
 def test_only_commit_without_quorum_loses_acked_writes(seed):
     def impatient(matches, _log, _term, commit):
         return max(commit, *matches)
 
-    assert not scenarios.try_rule(PAPER.advance_commit, seed).has_lost_writes
-    guilty = scenarios.try_rule(impatient, seed)
+    assert not try_rule(PAPER.advance_commit, seed).has_lost_writes
+    guilty = try_rule(impatient, seed)
     assert guilty.has_lost_writes
     told = "\n".join(guilty.events)
     assert "n1 acks revision 2" in told
@@ -56,7 +45,7 @@ def test_entry_committed_by_later_leader_keeps_its_term():
         scenario = await PartitionScenario.open(cluster)
         ann = await scenario.connect("n1")
         await cluster.partition(["n1"], ["n2", "n3"], ["n4", "n5"])
-        assert await scenario.put(ann, "ann", b"green") == "unknown"
+        assert await scenario.put(ann, "ann", b"11") == "unknown"
         await cluster.partition(["n1", "n2", "n3"])
         await cluster.move_leader(BUCKET, "n1")
         await cluster.heal()
@@ -64,8 +53,8 @@ def test_entry_committed_by_later_leader_keeps_its_term():
         return group_logs(cluster, BUCKET)
 
     logs = in_simulation(story, seed=1, servers=5)
-    green = [[e.term for e in log.entries if e.text == "c=green"] for log in logs]
-    assert green == [[2]] * 5
+    terms = [[e.term for e in log.entries if e.text == "tea=11"] for log in logs]
+    assert terms == [[2]] * 5
 
 
 def test_logs_show_the_commit_index_of_a_replica_that_truncated_a_committed_entry():
@@ -74,7 +63,7 @@ def test_logs_show_the_commit_index_of_a_replica_that_truncated_a_committed_entr
         ann = await scenario.connect("n1")
         with cluster.swap("n1", advance_commit=lambda _matches, log, *_: log.last_index):
             await cluster.partition(["n1"])
-            assert await scenario.put(ann, "ann", b"green") == "acked"
+            assert await scenario.put(ann, "ann", b"11") == "acked"
         await asyncio.sleep(2)
         await cluster.heal()
         await asyncio.sleep(1)

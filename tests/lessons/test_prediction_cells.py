@@ -1,6 +1,5 @@
-"""Predictions are collapsed and their explanations are folded, as course/README.md describes."""
+"""Predictions are visible and their answers are folded, as course/README.md describes."""
 
-import ast
 import re
 
 import nbformat
@@ -27,13 +26,10 @@ def find_calls(cells, function):
     }
 
 
-def test_prediction_is_alone_in_a_collapsed_cell(path):
+def test_no_cell_hides_its_source(path):
+    """JupyterLab's arrow keys skip such cells."""
     cells = nbformat.read(path, as_version=4).cells
-    for prediction_id, index in find_calls(cells, "predict").items():
-        cell = cells[index]
-        assert cell.source.startswith("# Prediction:"), prediction_id
-        assert cell.metadata.get("jupyter") == {"source_hidden": True}, "run `make outputs`"
-        assert len(ast.parse(cell.source).body) == 1, f"{prediction_id} hides other code"
+    assert [cell.id for cell in cells if "jupyter" in cell.metadata] == []
 
 
 def test_folded_explanation_follows_every_outcome(path):

@@ -9,30 +9,29 @@ from kvcore.cluster import run_isolated
 from kvcore.raft.rules import PAPER
 from kvcore.sim.faults.operations import History
 from kvcore.verify.linearizability import check_linearizability
-from kvcourse.exercises.lesson07_reads.b_consistency_models import HISTORIES
-from kvcourse.exercises.lesson07_reads.deposed_leader import (
+from kvcourse.exercises.extra3_raft_rules.deposed_leader import (
     BUCKET,
     KEY,
     NEW,
     connect_to,
     open_bucket,
-    serve_unconfirmed,
     try_rule,
 )
+from kvcourse.exercises.lesson07_reads.a_consistency_models import HISTORIES
 from kvcourse.exercises.lesson07_reads.histories import (
     PriceCall,
     classify_history,
     history_diagram,
     linearize,
 )
-from kvcourse.exercises.lesson07_reads.on_nats import count_puts_until_stale
+from tests.support.stale_reads import count_puts_until_stale
 
 each_seed = pytest.mark.parametrize("seed", [1, 2, 3])
 
 
 @each_seed
 def test_deposed_leader_serves_stale_read_only_without_read_index(seed):
-    assert try_rule(serve_unconfirmed, seed).is_stale
+    assert try_rule(lambda *_: True, seed).is_stale
     honest = try_rule(PAPER.may_serve_read, seed)
     assert (honest.before, honest.after) == ("10", "no answer")
 
@@ -47,7 +46,7 @@ def test_messages_per_request(servers, kind, per_follower):
         await open_bucket(cluster)
         await cluster.set_read_mode(BUCKET, "any" if kind == "any replica" else "leader")
         if kind == "leader alone":
-            cluster.swap("n1", may_serve_read=serve_unconfirmed)
+            cluster.swap("n1", may_serve_read=lambda *_: True)
         kv = await connect_to(cluster, "n1")
         counts = []
         for _ in range(5):

@@ -15,7 +15,7 @@ from tests.support.seeds import sample_notebooks
 
 BUILTINS = {*dir(builtins), "display"}
 # The current cluster and its clients, which a section may replace with new ones.
-HANDLES = {"cluster", "nc", "js", "kv", "ann", "bo"}
+HANDLES = {"cluster", "nc", "js", "kv", "ann", "bo", "began"}
 IMPORT = re.compile(r"^(from \S+ )?import ", re.MULTILINE)
 # A new kernel for each section would spend most of the test importing pandas and kvcore.
 RESET = """
@@ -56,13 +56,15 @@ def find_overwritten_names(notebook):
 
 
 @each_notebook
-def test_setup_cells_come_first_and_hold_all_imports(path):
+def test_setup_cells_come_first_and_hold_the_imports_except_for_plots(path):
     sections = split_sections(read(path))
     assert next(iter(sections)) == SETUP
     for title, cells in sections.items():
         for cell in cells:
             assert ("setup" in tags(cell)) == (title == SETUP), cell.id
-            assert title == SETUP or not IMPORT.search(cell.source), cell.id
+            assert title == SETUP or "analysis" in tags(cell) or not IMPORT.search(cell.source), (
+                cell.id
+            )
 
 
 @each_notebook

@@ -1,4 +1,4 @@
-"""The sliders of lessons 04 and 05 work at both ends of their ranges.
+"""The lessons' sliders work at both ends of their ranges.
 
 `interactive` shows an exception inside its widget, where nbval doesn't see it.
 """
@@ -6,7 +6,7 @@
 import nbformat
 import pytest
 
-from kvcore.lessons import COURSE
+from kvcore.lessons import find_lesson
 from tests.lessons.test_reruns import problems
 from tests.support.notebook import run
 
@@ -15,13 +15,14 @@ from tests.support.notebook import run
 @pytest.mark.parametrize(
     ("lesson", "cell_ids", "callback"),
     [
-        ("04_replication_and_elections", ("cell-23", "timeout-control"), "rerun_elections"),
-        ("05_log_replication_and_commit", ("latency-experiment", "distance-control"), "rerun_puts"),
+        ("05", ("latency", "distance"), "plot_latency"),
+        ("07", ("staleness", "distance"), "plot_prices"),
+        ("x2", ("elections", "timeout-control"), "plot_elections"),
     ],
 )
 def test_slider_limits_give_different_plots(lesson, cell_ids, callback):
-    notebook = nbformat.read(COURSE / f"{lesson}.ipynb", as_version=4)
-    needed = {"cell-02", "plot-setup", *cell_ids}
+    notebook = nbformat.read(find_lesson(lesson), as_version=4)
+    needed = {"setup", *cell_ids}
     notebook.cells = [cell for cell in notebook.cells if cell.id in needed]
     for limit in ("min", "max"):
         call = f"{callback}(*(slider.{limit} for slider in controls.kwargs_widgets))"

@@ -8,17 +8,15 @@ from pathlib import Path
 import nbformat
 import pytest
 
-from kvcore.lessons import lessons, notebooks, number
+from kvcore.lessons import lessons, locate, notebooks, number
 
 ROOT = Path(__file__).parents[2]
 NOTEBOOKS = notebooks()
-BUILDING = [path for path in NOTEBOOKS if path.name.startswith("build_")]
-LESSONS = [path for path in lessons() if path not in BUILDING]
+LESSONS = [path for path in lessons() if number(path).isdigit()]
 MAX_NOTEBOOK_BYTES = 500_000
 MAX_OUTPUT_BYTES = 100_000
 TRACES = re.compile(r" object at 0x|/home/\w|/ro{2}t/|/tmp/\w|token=")
 
-each_lesson = pytest.mark.parametrize("path", LESSONS, ids=lambda p: p.stem)
 each_notebook = pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda p: p.stem)
 
 
@@ -36,14 +34,14 @@ def tags(cell):
 
 def exercise_ids(path):
     found = re.findall(
-        r"\bcheck\(\s*\"([\db]\d[a-z])\"", "\n".join(c.source for c in cells(path, "code"))
+        r"\bcheck\(\s*\"([\dbx]\d[a-z])\"", "\n".join(c.source for c in cells(path, "code"))
     )
     return list(dict.fromkeys(found))
 
 
 def test_the_readme_lists_the_lessons():
-    linked = re.findall(r"\]\(course/(\w+\.ipynb)\)", (ROOT / "README.md").read_text())
-    assert linked == [path.name for path in NOTEBOOKS]
+    linked = re.findall(r"\]\(course/([\w/]+\.ipynb)\)", (ROOT / "README.md").read_text())
+    assert linked == ["index.ipynb", *map(locate, NOTEBOOKS)]
 
 
 @each_notebook
@@ -55,12 +53,6 @@ def test_a_lesson_has_one_title_and_skips_no_heading_level(path):
     assert levels.count(1) == 1
     assert levels[0] == 1
     assert all(b <= a + 1 for a, b in itertools.pairwise(levels))
-
-
-@each_lesson
-def test_first_cell_opens_backend_independent_cluster(path):
-    first = cells(path, "code")[0].source
-    assert re.search(r"^cluster = Cluster\.open\(servers=[1-5], seed=\d+\)$", first, re.MULTILINE)
 
 
 @each_notebook
@@ -79,7 +71,7 @@ def test_stub_and_check_cells_carry_their_tags_and_no_stored_output(path):
 @each_notebook
 def test_printing_cells_have_stored_output(path):
     for cell in cells(path, "code"):
-        prints = re.search(r"^\s*(print|show|display|show_source)\(", cell.source, re.MULTILINE)
+        prints = re.search(r"^\s*(print|display|show_source)\(", cell.source, re.MULTILINE)
         if prints and "nbval-ignore-output" not in tags(cell) and "exercise" not in tags(cell):
             assert cell.outputs, f"run `make outputs`: {cell.source}"
 

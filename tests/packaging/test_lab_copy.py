@@ -38,19 +38,19 @@ def test_linked_files_are_copied(tmp_path):
         for cell in nbformat.read(lesson, as_version=4).cells:
             if cell.cell_type == "markdown":
                 links |= set(re.findall(r"\]\((?!https?:)([^)#]+)", cell.source))
-    assert {"glossary.md", "examples/fleet/README.md"} <= links
+    assert {"glossary.ipynb", "examples/fleet/README.md"} <= links
     assert [link for link in sorted(links) if not (tmp_path / link).exists()] == []
 
 
 def test_edited_glossary_is_preserved(folders):
     course, work = folders
-    (course / "glossary.md").write_text("first edition")
+    (course / "glossary.ipynb").write_text("first edition")
     copy_lessons(work, course)
-    (work / "glossary.md").write_text("my notes")
-    (course / "glossary.md").write_text("second edition")
+    (work / "glossary.ipynb").write_text("my notes")
+    (course / "glossary.ipynb").write_text("second edition")
     copy_lessons(work, course)
-    assert (work / "glossary.md").read_text() == "my notes"
-    assert (work / "glossary.new.md").read_text() == "second edition"
+    assert (work / "glossary.ipynb").read_text() == "my notes"
+    assert (work / "glossary.new.ipynb").read_text() == "second edition"
 
 
 def test_a_second_copy_leaves_an_edited_lesson_alone(folders):

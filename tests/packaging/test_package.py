@@ -21,14 +21,10 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 CORRECT_ANSWER = """
-import json, sys, kvcore, kvcourse
+import sys, kvcore, kvcourse
 assert kvcourse.__file__.startswith(sys.prefix) and kvcore.__file__.startswith(sys.prefix)
 
-async def ask(nc):
-    reply = json.loads((await nc.request("$SYS.REQ.SERVER.PING", b"")).data)
-    return reply["server"]["name"], reply["statsz"]["start"]
-
-check("00a", ask)
+check("04a", lambda n: (n - 1) // 2, {"cache": 1, "one of four": 3, "two of five": 5})
 """
 
 
@@ -114,4 +110,4 @@ def test_lesson_and_check_run_from_the_wheel_outside_the_checkout(installed, tmp
     executed.cells.pop()
     assert differences(nbformat.read(original, as_version=4), executed) == []
     progress = json.loads((copy.parent / ".progress.json").read_text())
-    assert progress["exercises"]["00a"]["passed"]
+    assert progress["exercises"]["04a"]["passed"]

@@ -14,9 +14,12 @@ _COMPREHENSIONS = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
 
 
 def split_sections(notebook: NotebookNode) -> dict[str, list[NotebookNode]]:
-    """Return the code cells by heading: each `##`, and each `###` under "Exercises"."""
+    """Return the code cells by heading: each `##`, and each `###` under "Exercises".
+
+    Cells above the first heading are the setup.
+    """
     sections: dict[str, list[NotebookNode]] = {}
-    chapter = title = ""
+    chapter = title = SETUP
     for cell in notebook.cells:
         if cell.cell_type == "code":
             sections.setdefault(title, []).append(cell)

@@ -25,20 +25,15 @@ from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import Run, at_most, fleet_view
 from kvcore.viz.watchviews import WatchView, watch_views
 from kvcourse.exercises.lesson01_put_get.bytes_view import bytes_view
-from kvcourse.exercises.lesson01_put_get.lanes import Lane, three_lanes
 from kvcourse.exercises.lesson11_limits.flowchart import Decision, decision_flow
 from tests.support.histories import parse_history
 
 SVG = "{http://www.w3.org/2000/svg}"
 LOG = [
-    StripEntry(1, "a", "v", state="removed", reason="history 1", removed_at=3),
+    StripEntry(1, "a", "v", state="removed", reason="history 1"),
     StripEntry(2, "b", "w"),
     StripEntry(3, "a", "x"),
     StripEntry(4, "b", operation="delete"),
-]
-LANES = [
-    Lane('echo "hi" | nats kv put b k', b"hi\n", ""),
-    Lane("nats kv get b k", None, "b > k revision: 1\n\nhi"),
 ]
 
 FLOW = [
@@ -74,7 +69,6 @@ def all_pictures() -> dict[str, Picture]:
             [ServerState("n1", "leader", timer=0.7), ServerState("n2", down=True)]
         ),
         "card": state_card(ServerState("n1", "candidate", votes=2, unsynced=1)),
-        "lanes": three_lanes(LANES),
         "space-time": call_diagram(["A", "n1"], [TimelineCall("A", "n1", 0, 1, 2, 3, "get <5>")]),
         "disk": disk_layers(buffered=1, cached=0, stored=12_345),
         "bytes": bytes_view(b"hello\n", title="value <&>"),
@@ -196,16 +190,6 @@ def test_long_strip_is_collapsed_but_table_is_complete():
     assert len(strip.table.rows) == 40
 
 
-def test_strip_at_earlier_revision_restores_removed_entries():
-    strip = log_strip(LOG, upto=2)
-    assert [row[:1] + row[4:5] for row in strip.table.rows] == [
-        ("1", "committed"),
-        ("2", "committed"),
-    ]
-    assert log_strip(LOG, upto=3).table.rows[0][4] == "removed"
-    assert log_strip(LOG, upto=4).svg == log_strip(LOG).svg
-
-
 def test_keys_have_distinct_dash_patterns():
     strip = log_strip([StripEntry(n + 1, key, "v") for n, key in enumerate("abcd")])
     bars = [
@@ -229,12 +213,6 @@ def test_leader_has_symbol_and_label():
     assert any(
         each.startswith("▲ leader") for each in texts(state_card(ServerState("n1", "leader")))
     )
-
-
-def test_lanes_show_trailing_newline():
-    shown = texts(PICTURES["lanes"])
-    assert {"3 bytes", "hi⟨LF⟩", "68 69 0a", "(nothing stored)", "(nothing shown)"} <= set(shown)
-    assert PICTURES["lanes"].table.rows[0][1:3] == ("3", "hi⟨LF⟩")
 
 
 def test_bytes_view_shows_hex_and_characters():
@@ -304,11 +282,6 @@ def test_decision_flow_ends_at_first_rejection():
     assert refused.alt == "May it? Answered yes: 1 (10054). Result: rejected."
     assert through.alt == "May it? Answered yes: 2 (the oldest goes). Result: stored."
     assert decision_flow(FLOW, end="stored", title="May it?").table.columns[-1] == "if yes"
-
-
-def test_trailing_newlines_do_not_increase_row_height():
-    plain, ended = (three_lanes([Lane("get", b"hi", f"hi{tail}")]) for tail in ("", "\n\n\n\n"))
-    assert plain.svg.partition("viewBox")[2][:20] == ended.svg.partition("viewBox")[2][:20]
 
 
 def test_overview_shows_disk_of_crashed_server():

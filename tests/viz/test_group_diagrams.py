@@ -16,12 +16,10 @@ from kvcore.viz import (
     TimelineCall,
     logs_at,
     server_logs,
-    server_ring,
     servers_at,
     space_time_diagram,
     state_cards,
     timeline_of,
-    truncations,
 )
 from kvcore.viz.text_width import width
 
@@ -98,9 +96,6 @@ def pictures(timeline):
     long = [LogEntry(n, 1, f"key{n}=value") for n in range(1, 60)]
     return {
         "cards": state_cards(servers),
-        "ring": server_ring(servers, title="an election", partition=[FIVE[:2], FIVE[2:]]),
-        "ring of 3": server_ring(servers[:3]),
-        "no ring": server_ring([]),
         "logs": server_logs(logs, pointers=[Pointers("n1", 2, 3), Pointers("n2", 1, 2)]),
         "long logs": server_logs([ServerLog("a-server-with-a-name", tuple(long), 40)]),
         "no logs": server_logs([]),
@@ -159,14 +154,6 @@ def test_truncated_entry_keeps_index_and_term():
     assert ("n1", "2", "1", "a=2", "truncated") in picture.table.rows
     assert ("n1", "2", "2", "a=3", "not committed") in picture.table.rows
     assert "truncated 2 of term 1" in picture.alt
-
-
-def test_log_diff_distinguishes_truncation_from_compaction():
-    before = ServerLog("n1", tuple(LogEntry(n, 1, f"a={n}") for n in range(1, 6)), 3)
-    after = ServerLog("n1", (LogEntry(3, 1, "a=3"), LogEntry(4, 2, "b=1")), 4)
-    (told,) = truncations([before], [after])
-    assert [each.index for each in told.truncated] == [4, 5]
-    assert truncations([], [after]) == (after,)
 
 
 def test_committed_entries_are_solid_and_uncommitted_dashed():
@@ -257,22 +244,6 @@ def test_timeline_carries_over_state_from_before_start():
     ]
     assert part.bands[0].start == 0
     assert all(each.sent >= 0 for each in part.messages)
-
-
-def test_ring_shows_votes_and_election_timer():
-    servers = [
-        ServerState("n1", "candidate", 2, votes=2, voted_for="n1"),
-        ServerState("n2", term=2, timer=0.25),
-    ]
-    servers.append(ServerState("n3", term=2, voted_for="n1", down=True))
-    picture = server_ring(servers, title="an election")
-    root = ET.fromstring(picture.svg)
-    arcs = [each for each in root.iter(f"{SVG}path") if "A37" in each.get("d")]
-    assert len(arcs) == 1
-    assert "candidate-edge dotted" in picture.svg
-    assert {"candidate ●●", "timer 25% left", "voted for n1", "down"} <= set(texts(picture))
-    assert "25% of its timer left" in picture.alt
-    assert picture.table.columns[-2:] == ("vote", "election timer")
 
 
 def test_unknown_server_state_is_dotted():

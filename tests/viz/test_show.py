@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from kvcore.viz import StripEntry, log_slider, log_strip, show
+from kvcore.viz import StripEntry, log_strip, show
 from kvcore.viz.figure import Table
 
 
@@ -22,13 +22,6 @@ def test_table_escapes_html_and_marks_newlines():
     table = Table(("k",), (("<b>\n",),))
     assert "<td>&lt;b&gt;\n</td>" in table.html()
     assert table.text() == "k\n<b>⏎"
-
-
-def test_slider_shows_final_state_and_equivalent_code(capsys):
-    log_slider([StripEntry(1, "a", "v"), StripEntry(2, "a", "w")], title="b", name="log")
-    out = capsys.readouterr().out
-    assert "a at 2" in out
-    assert "show(log_strip(log, upto=2))" in out
 
 
 IN_A_SHELL = """

@@ -6,7 +6,7 @@ SVG = "{http://www.w3.org/2000/svg}"
 RACE = [
     TimelineCall("A", "n1", 0, 0.2, 0.2, 0.4, "get → 5"),
     TimelineCall("B", "n1", 0.1, 0.3, 0.3, 0.5, "get → 5"),
-    TimelineCall("A", "n1", 0.4, 0.6, 1.4, 1.6, "put 6 → #2", note="#2"),
+    TimelineCall("A", "n1", 0.4, 0.6, 1.4, 1.6, "put 6 → #2"),
     TimelineCall("B", "n1", 0.5, 0.62, 1.5, 1.7, "put 6 ✗ refused", "failed"),
     TimelineCall("B", "n1", 2.0, None, None, None, "put 7 ?", "unknown"),
 ]
@@ -46,13 +46,6 @@ def test_fault_band_is_labeled():
     assert "‖ n1 paused" in texts(picture)
     assert picture.table.rows[-1] == ("n1", "n1 paused", "1.00 ms", "", "", "3.00 ms", "")
     assert picture.alt.endswith("n1 paused.")
-
-
-def test_simultaneous_notes_do_not_overlap():
-    two = [TimelineCall("A", "n1", 0, 1, 2, 3, "x", note="#1")] * 2
-    root = ET.fromstring(call_diagram(["A", "n1"], two).svg)
-    heights = [each.get("y") for each in root.iter(f"{SVG}text") if each.text == "#1"]
-    assert len(set(heights)) == 2
 
 
 def test_empty_diagram_renders():

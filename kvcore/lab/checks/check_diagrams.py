@@ -11,16 +11,15 @@ from msgspec.structs import astuple, replace
 
 from kvcore.frames import decode_text
 from kvcore.lab.checks.feedback import clip
-from kvcore.lab.diagrams.client_calls import place_call
-from kvcore.raft.entry import Entry, EntryKind
-from kvcore.raft.state import Role, State
+from kvcore.lab.diagrams.messages import place_call
+from kvcore.lab.diagrams.raft_logs import convert_state, read_server_log
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.kv_protocol import parse_reply, parse_request
 from kvcore.verify.model_checker import Counterexample
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, StripOperation, log_strip
-from kvcore.viz.serverlogs import LogEntry, ServerLog, server_logs
+from kvcore.viz.serverlogs import server_logs
 from kvcore.viz.spacetime import TimelineCall, call_diagram
 
 DeferredDiagram: TypeAlias = Callable[[], Picture]
@@ -119,27 +118,5 @@ def defer_logs(group: RaftHarness) -> DeferredDiagram:
 
 def defer_violation(counterexample: Counterexample) -> DeferredDiagram | None:
     """Return a diagram of the state that violates a safety property, if one was reached."""
-    logs = [_convert_state(state) for state in counterexample.states]
+    logs = [convert_state(state) for state in counterexample.states]
     return partial(server_logs, logs, title=f"{counterexample.name} is violated") if logs else None
-
-
-def read_server_log(group: RaftHarness, name: str) -> ServerLog:
-    """Return one server's row for `server_logs`."""
-    return replace(
-        _convert_state(group.state(name)),
-        truncated=tuple(map(_label_entry, group.truncated[name])),
-        down=name not in group.running,
-    )
-
-
-def _convert_state(state: State) -> ServerLog:
-    entries = tuple(map(_label_entry, state.log.entries))
-    log = ServerLog(state.server, entries, state.commit, "follower", state.hard.term)
-    if state.role is Role.CANDIDATE:
-        return replace(log, role="candidate")
-    return replace(log, role="leader") if state.role is Role.LEADER else log
-
-
-def _label_entry(entry: Entry) -> LogEntry:
-    label = {EntryKind.NOOP: "no-op", EntryKind.MEMBERS: "members"}.get(entry.kind)
-    return LogEntry(entry.index, entry.term, label or decode_text(entry.data))

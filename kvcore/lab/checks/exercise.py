@@ -78,7 +78,7 @@ class Exercise(FrozenStruct):
     distractors: tuple[tuple[object, str], ...] = ()  # likely wrong answers, each with its hint key
 
     def __post_init__(self) -> None:
-        assert re.fullmatch(r"[\db]\d[a-z]", self.id), self.id
+        assert re.fullmatch(r"[\dbx]\d[a-z]", self.id), self.id
         assert len(self.hints) == LEVELS_COUNT
         assert self.names
         for text in (*self.hints, *self.wrong.values()):

@@ -1,6 +1,6 @@
 """Find the modules of `course/kvcourse/exercises/` by the prefixes of their names.
 
-Exercise "03b" is `lesson03_*/b_*.py`, and "b4a" is `build4_*/a_*.py`.
+Exercise "04b" is `lesson04_*/b_*.py`, "b4a" is `build4_*/a_*.py`, and "x1a" is `extra1_*/a_*.py`.
 """
 
 import importlib
@@ -9,8 +9,11 @@ import sys
 from pathlib import Path
 from types import ModuleType
 
+from kvcore.lessons import number
+
 _PACKAGE = "kvcourse.exercises"
-_LESSON_ID = r"[b0-9][0-9]"
+_LESSON_ID = r"[bx0-9][0-9]"
+_FOLDER_PREFIXES = {"b": "build", "x": "extra"}
 
 
 def import_exercise(exercise_id: str) -> ModuleType:
@@ -34,8 +37,7 @@ def import_experiments(lesson: str) -> ModuleType | None:
 def list_exercise_ids() -> list[str]:
     """Return the IDs of all exercises in course order, without importing them."""
     return sorted(
-        path.parent.name.partition("_")[0].removeprefix("lesson").replace("build", "b")
-        + path.name[0]
+        number(Path(path.parent.name.removeprefix("lesson"))) + path.name[0]
         for root in _import_package().__path__
         for path in Path(root).glob("*_*/[a-z]_*.py")
     )
@@ -54,7 +56,7 @@ def _import_package() -> ModuleType:
 
 
 def _import_matching(lesson: str, file_pattern: str) -> ModuleType | None:
-    prefix = f"build{lesson[1:]}" if lesson.startswith("b") else f"lesson{lesson}"
+    prefix = _FOLDER_PREFIXES.get(lesson[0], f"lesson{lesson[0]}") + lesson[1]
     for root in _import_package().__path__:
         if paths := sorted(Path(root).glob(f"{prefix}_*/{file_pattern}")):
             return importlib.import_module(f"{_PACKAGE}.{paths[0].parent.name}.{paths[0].stem}")

@@ -1,7 +1,7 @@
 """Exercises that are answered by filling in a dict: classifications, predictions, configurations.
 
     check = questionnaire(
-        "01c", kind="classification", names=("verdicts",),
+        "90c", kind="classification", names=("verdicts",),
         hints=("…", "…", "…"),
         questions={
             "S3": Question("true-if", wrong={"true": "assumes_replication"}, choices=CHOICES),

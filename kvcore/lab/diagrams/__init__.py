@@ -1,1 +1,1 @@
-"""Collect data from a running cluster for the diagrams of `kvcore.viz`."""
+"""Draw a running cluster: each function collects its data and returns a `Picture`."""

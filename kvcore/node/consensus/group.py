@@ -337,6 +337,8 @@ class Group(Generic[C, O]):
         """Notify Raft that the link to a peer has closed."""
         self.wake()
         if peer != self.leader or self._context.timers.campaigns_on_disconnect:
+            if peer == self.leader:
+                self.trace.disconnected_leader = peer
             self._raft.peer_closed(peer, self._context.clock.now)
 
     def on_timer(self) -> None:

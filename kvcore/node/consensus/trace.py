@@ -49,6 +49,7 @@ class GroupTrace:
         self._vote = (0, "")
         self._commit = 0
         self._deadline: Nanos | None = None
+        self.disconnected_leader = ""  # its closed connection has shortened the election timer
 
     def _select_recorder(self, raft: Raft) -> bool:
         """Direct a single voter's events to the details; return whether events are recorded."""
@@ -117,10 +118,14 @@ class GroupTrace:
 
     def _record_role(self, raft: Raft) -> None:
         role, term = raft.role, raft.term
+        if raft.leader:
+            self.disconnected_leader = ""
         if (role, term) == (self._role, self._term):
             return
         if role in {Role.PRE_CANDIDATE, Role.CANDIDATE} and self._role is Role.FOLLOWER:
-            self._record_event("election-timeout", term=term)
+            cause = {"disconnected": self.disconnected_leader} if self.disconnected_leader else {}
+            self._record_event("election-timeout", term=term, **cause)
+            self.disconnected_leader = ""
         if self._role is None:
             self._record_event(
                 "log", last=raft.last_index, commit=raft.commit

@@ -82,20 +82,17 @@ class ExchangeRecorder(ExchangeLog):
 
     def __init__(self, clients: Mapping[str, Client]) -> None:
         super().__init__()
-        self.servers: dict[str, str] = {}
         for name, client in clients.items():
             url = client.connected_url  # in a simulation, its host is the server's name
-            self.servers[name] = (url.hostname or "") if url else ""
-            self._tap_connection(name, client)
+            transport = get_transport(client)
+            transport.out.tap = partial(self._add_requests, name, (url and url.hostname) or "")
+            transport.into.tap = self.match_replies
 
-    def _tap_connection(self, name: str, client: Client) -> None:
-        transport = get_transport(client)
-        transport.out.tap = partial(self._add_requests, name)
-        transport.into.tap = self.match_replies
-
-    def _add_requests(self, name: str, sent: Nanos, arrived: Nanos | None, data: bytes) -> None:
+    def _add_requests(
+        self, name: str, server: str, sent: Nanos, arrived: Nanos | None, data: bytes
+    ) -> None:
         for request in parse_requests(sent, arrived, data):
-            self.add(request, name, self.servers[name])
+            self.add(request, name, server)
 
 
 def parse_requests(sent: Nanos, arrived: Nanos | None, data: bytes) -> Iterator[Exchange]:

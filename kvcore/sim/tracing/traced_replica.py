@@ -31,6 +31,7 @@ class TracedReplica(Struct):
     voted_for: str = ""
     log: dict[int, int] = {}  # terms by index, including compacted entries
     truncated: list[tuple[int, int]] = []  # index and term of each removed entry
+    has_lost_entries: bool = False  # the latest removal was a power cut's, not a truncation
     last: int = 0
     commit: int = 0
     synced: int = 0
@@ -59,8 +60,10 @@ class TracedReplica(Struct):
                 indexes = range(read_int(fields, "first"), self.last + 1)
                 self.log |= dict.fromkeys(indexes, read_int(fields, "term"))
             case "truncate":
+                self.has_lost_entries = False
                 self._end_log_at(read_int(fields, "from") - 1)
             case "log":
+                self.has_lost_entries |= read_int(fields, "last") < self.last
                 self._end_log_at(read_int(fields, "last"))
                 self.commit = read_int(fields, "commit")
             case "snapshot-installed":

@@ -4,7 +4,7 @@ from kvcore.lab.predictions import ExpectedOutcome
 
 
 def _format_lengths(*values: bytes) -> str:
-    return " / ".join(str(len(value)) for value in values)
+    return " and ".join(str(len(value)) for value in values)
 
 
 def _describe_get_output(output: str) -> str:
@@ -16,6 +16,6 @@ def _describe_get_output(output: str) -> str:
 
 
 OUTCOMES = {
-    "01.bytes": ExpectedOutcome("11 / 12", _format_lengths),
+    "01.bytes": ExpectedOutcome("11 and 12", _format_lengths),
     "01.shown": ExpectedOutcome("something else", _describe_get_output),
 }

@@ -8,7 +8,7 @@ failing run from its requests.
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from random import Random
 from typing import Any, TypeAlias
 
@@ -188,25 +188,14 @@ async def replay_interleaving(
     return await harness.run(jobs, "hits", pick)
 
 
-async def cas_increment(
-    kv: KeyValue, key: str, *, rng: Random | None = None, wait_ms: float = 0
-) -> int:
-    """Increment a counter with compare-and-set, retrying until it succeeds.
-
-    If `rng` is given, back off after the nth rejection for up to n * `wait_ms` milliseconds.
-    """
-    rejections = 0
+async def cas_increment(kv: KeyValue, key: str) -> int:
+    """Increment a counter with compare-and-set, retrying until it succeeds."""
     while True:
         entry = await kv.get(key)
         value = int(entry.value or b"0") + 1
-        try:
+        with suppress(KeyWrongLastSequenceError):
             await kv.update(key, str(value).encode(), last=entry.revision)
-        except KeyWrongLastSequenceError:
-            rejections += 1
-            if rng is not None:
-                await asyncio.sleep(rng.uniform(0, wait_ms * rejections / 1000))
-            continue
-        return value
+            return value
 
 
 def diagnose_run(run: CounterRun) -> str:

@@ -58,12 +58,12 @@ CHOICES = {
 
 @exercise(
     "04a",
-    names=("tolerates", "replicas"),
+    names=("tolerates", "replication_factor"),
     seeds=2,
     hints=(
         "How many replicas must stay up to be more than half of all replicas?",
         "A majority of n replicas is n // 2 + 1, where n includes failed ones. The rest may fail. An even n tolerates no more failures than n - 1.",
-        "tolerates: subtract the majority from n. replicas: to tolerate f failures, find the smallest n with tolerates(n) == f.",
+        "tolerates: subtract the majority from n. replication_factor: to tolerate f failures, find the smallest n with tolerates(n) == f.",
     ),
     wrong={
         "treats_half_as_majority": "If half of an even number of replicas fail, is the remaining half a majority?",
@@ -99,7 +99,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
                     trace=[f"{n} servers, {failed} of them down:", *group.trace[-20:]],
                     diagram=defer_logs(group),
                 )
-    verdict = judge_answers(replicas, CHOICES, "replicas", "")
+    verdict = judge_answers(replicas, CHOICES, "replication_factor", "")
     if not verdict.observed.startswith("3 of 3"):
         return verdict
     return passed("1 to 7 replicas, and three choices")
@@ -126,7 +126,9 @@ def tolerates_subtract_majority(n):
 
 
 replicas_subtract_majority = solution(
-    {"cache": 1, "one of four": 3, "two of five": 5}, part="replicas", approach="subtract_majority"
+    {"cache": 1, "one of four": 3, "two of five": 5},
+    part="replication_factor",
+    approach="subtract_majority",
 )
 
 
@@ -144,7 +146,7 @@ replicas_one_by_one = solution(
         name: next(n for n in range(1, 6) if 2 * (n - failures) > n)
         for name, failures in (("cache", 0), ("one of four", 1), ("two of five", 2))
     },
-    part="replicas",
+    part="replication_factor",
     approach="one_by_one",
 )
 
@@ -173,17 +175,27 @@ def tolerates_half_rounded_up(n):
 
 
 replicas_default = wrong_answer(
-    {"cache": 1, "one of four": 1, "two of five": 5}, hint="relies_on_one_replica", part="replicas"
+    {"cache": 1, "one of four": 1, "two of five": 5},
+    hint="relies_on_one_replica",
+    part="replication_factor",
 )
 replicas_one_to_spare = wrong_answer(
-    {"cache": 1, "one of four": 2, "two of five": 5}, hint="relies_on_two_replicas", part="replicas"
+    {"cache": 1, "one of four": 2, "two of five": 5},
+    hint="relies_on_two_replicas",
+    part="replication_factor",
 )
 replicas_one_on_each = wrong_answer(
-    {"cache": 1, "one of four": 4, "two of five": 5}, hint="needless_extra_replica", part="replicas"
+    {"cache": 1, "one of four": 4, "two of five": 5},
+    hint="needless_extra_replica",
+    part="replication_factor",
 )
 replicas_three_for_two = wrong_answer(
-    {"cache": 1, "one of four": 3, "two of five": 3}, hint="too_few_replicas", part="replicas"
+    {"cache": 1, "one of four": 3, "two of five": 3},
+    hint="too_few_replicas",
+    part="replication_factor",
 )
 replicas_three_of_everything = wrong_answer(
-    {"cache": 3, "one of four": 3, "two of five": 5}, hint="replicates_cache", part="replicas"
+    {"cache": 3, "one of four": 3, "two of five": 5},
+    hint="replicates_cache",
+    part="replication_factor",
 )

@@ -26,7 +26,7 @@ from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Verdict, not_yet, passed
 from kvcore.lab.checks.searches import Searches, search
 from kvcore.lab.checks.simulated_check import in_simulation
-from kvcore.lab.diagrams.cluster_diagrams import group_servers
+from kvcore.lab.diagrams.servers import group_servers
 from kvcore.raft.messages import RequestVote
 from kvcore.raft.rules import PAPER, Rules, Voter
 from kvcore.verify.invariants import ELECTION_SAFETY

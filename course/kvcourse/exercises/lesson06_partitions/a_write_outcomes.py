@@ -23,23 +23,18 @@ from kvcourse.exercises.lesson06_partitions.scenarios import (
 ANSWERS = (ACKED, ERROR, UNKNOWN)
 SIMULATION_SEED = 4
 
+_WRITES: dict[str, tuple[str, dict[object, str]]] = {
+    "w1": (UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "expects_error_across_partition"}),
+    "w2": (ACKED, {ERROR: "overlooks_majority", UNKNOWN: "overlooks_majority"}),
+    "w3": (UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "overlooks_forwarding"}),
+    "w4": (UNKNOWN, {ACKED: "expects_isolated_leader_ack", ERROR: "expects_instant_detection"}),
+    "w5": (ERROR, {UNKNOWN: "overlooks_step_down", ACKED: "expects_isolated_leader_ack"}),
+    "w6": (ACKED, {ERROR: "overlooks_new_election", UNKNOWN: "overlooks_new_election"}),
+}
+_REPLY = "what this client receives within a second: an ack, an error, or nothing"
 _QUESTIONS = {
-    "w1": Question(
-        UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "expects_error_across_partition"}, ANSWERS
-    ),
-    "w2": Question(ACKED, {ERROR: "overlooks_majority", UNKNOWN: "overlooks_majority"}, ANSWERS),
-    "w3": Question(
-        UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "overlooks_forwarding"}, ANSWERS
-    ),
-    "w4": Question(
-        UNKNOWN, {ACKED: "expects_isolated_leader_ack", ERROR: "expects_instant_detection"}, ANSWERS
-    ),
-    "w5": Question(
-        ERROR, {UNKNOWN: "overlooks_step_down", ACKED: "expects_isolated_leader_ack"}, ANSWERS
-    ),
-    "w6": Question(
-        ACKED, {ERROR: "overlooks_new_election", UNKNOWN: "overlooks_new_election"}, ANSWERS
-    ),
+    name: Question(*write, ANSWERS, required=_REPLY) for name, write in _WRITES.items()
+} | {
     "final": Question(
         "w6",
         {
@@ -50,6 +45,7 @@ _QUESTIONS = {
             "w5": "expects_rejected_write",
         },
         ("w1", "w2", "w3", "w4", "w5", "w6"),
+        required="the last write that a majority committed",
     ),
 }
 
@@ -67,7 +63,7 @@ _quiz = questionnaire(
         "expects_minority_ack": "n1 and n2 are two of five. How many servers must store a write before it is acked?",
         "expects_error_across_partition": "An error is a reply. The partition silently drops the request to the leader, so which server would send one?",
         "overlooks_majority": "Bo is connected to the leader, which can reach n4 and n5. Is that a majority?",
-        "overlooks_forwarding": "n1 forwards the put to the last leader it knew. What happened to Ann's put in Experiment 2?",
+        "overlooks_forwarding": "n1 forwards the put to the last leader it knew. What happened to Bo's put in Experiment 2?",
         "expects_isolated_leader_ack": "n3 is isolated. How many servers can store the put?",
         "expects_instant_detection": "n3 was isolated only a moment ago. How could it already know that it has lost its quorum?",
         "overlooks_step_down": "What does a leader do after two seconds without a quorum? What does a server reply when a subject has no subscriber?",

@@ -2,7 +2,7 @@
 
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.viz.figure import show
-from kvcourse.exercises.lesson07_reads.b_consistency_models import HISTORIES
+from kvcourse.exercises.lesson07_reads.a_consistency_models import HISTORIES
 from kvcourse.exercises.lesson07_reads.histories import history_diagram
 
 
@@ -11,13 +11,12 @@ def _classify_stale_reads(count: int, total: int) -> str:
 
 
 OUTCOMES = {
-    "07.cut": ExpectedOutcome("10"),
     "07.after": ExpectedOutcome("some", _classify_stale_reads),
-    "07.leader": ExpectedOutcome("10"),
+    "07.leader": ExpectedOutcome("10", bytes.decode),
 }
 
 
 def show_histories() -> None:
-    """Draw the six histories of exercise (b) without revealing the answers."""
+    """Draw the six histories of exercise (a) without revealing the answers."""
     for name, calls in HISTORIES.items():
         show(history_diagram(calls, title=name, show_order=False))

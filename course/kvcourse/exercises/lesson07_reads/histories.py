@@ -7,9 +7,6 @@ calls.
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from kvcore.limits import MILLISECOND_NS
-from kvcore.player.call_text import describe
-from kvcore.sim.network.exchange_recorder import ExchangeRecorder
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture, Table
 from kvcore.viz.svg import Canvas
@@ -40,27 +37,6 @@ class PriceCall(FrozenStruct):
         if self.operation == "get":
             return f"get → {self.price}"
         return f"put {self.price}{' ?' if self.ended == NOT_ANSWERED else ''}"
-
-
-def calls_of(wire: ExchangeRecorder) -> list[PriceCall]:
-    """Return the recorded puts and successful gets, timed in ms from the first request."""
-    calls = []
-    for exchange in wire.exchanges:
-        call = describe(exchange)
-        is_put = call.request.startswith("puts ")
-        if is_put or (call.request.startswith("reads ") and call.outcome == "ok"):
-            price = int(exchange.payload) if is_put else int(call.answer.partition(",")[0])
-            began = (exchange.sent - wire.exchanges[0].sent) / MILLISECOND_NS
-            ended = (
-                (exchange.received - exchange.sent) / MILLISECOND_NS + began
-                if exchange.received
-                else NOT_ANSWERED
-            )
-            operation = "put" if is_put else "get"
-            calls.append(
-                PriceCall(exchange.client, operation, price, round(began, 2), round(ended, 2))
-            )
-    return calls
 
 
 def classify_history(calls: Sequence[PriceCall]) -> str:

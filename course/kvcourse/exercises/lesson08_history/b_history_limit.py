@@ -20,7 +20,7 @@ from kvcore.lab.checks.check_diagrams import DeferredDiagram, defer_strip
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.checks.simulated_check import in_simulation
-from kvcore.lab.diagrams.cluster_diagrams import bucket_log
+from kvcore.lab.diagrams.bucket_stream import read_stream
 from kvcore.viz.logstrip import StripEntry
 
 MAX_HISTORY = 64
@@ -48,9 +48,9 @@ async def _populate_buckets(
     for kind, key, value in _generate_script(Random(seed), depth):
         for kv in (full, kept):
             await _apply_operation(kv, kind, key, value)
-    retained = await bucket_log(js, "kept")
+    retained = await read_stream(js, "kept")
     survivors = [entry.revision for entry in retained if entry.state == "committed"]
-    return await bucket_log(js, "full"), survivors
+    return await read_stream(js, "full"), survivors
 
 
 async def _apply_operation(kv: KeyValue, kind: str, key: str, value: str) -> None:
@@ -248,7 +248,7 @@ async def _measure_retention(cluster: BaseCluster, depth: int, _seed: int) -> li
     for change in CHANGES:
         kind, _, value = change.partition(" ")
         await _apply_operation(kv, kind, "tea", value)
-    log = await bucket_log(js, "prices")
+    log = await read_stream(js, "prices")
     return [entry.revision for entry in log if entry.state == "committed"]
 
 

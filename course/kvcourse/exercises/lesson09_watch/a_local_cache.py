@@ -22,7 +22,7 @@ from kvcore.lab.checks.check_diagrams import DeferredDiagram, build_strip_entry,
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
 from kvcore.lab.checks.simulated_check import in_simulation
-from kvcore.lab.diagrams.cluster_diagrams import bucket_log
+from kvcore.lab.diagrams.bucket_stream import read_stream
 from kvcore.structs import FrozenStruct
 
 Deliveries: TypeAlias = Sequence[KeyValue.Entry | None]
@@ -161,7 +161,7 @@ async def _record_case(cluster: BaseCluster, seed: int) -> CacheCase:
         _WatchSetup(cluster, reader, reader_kv, _ScriptWriter(kv, Random(seed)))
     )
     expected: dict[str, bytes | None] = dict.fromkeys(KEYS)
-    for entry in await bucket_log(js, BUCKET):
+    for entry in await read_stream(js, BUCKET):
         if entry.state == "committed":
             expected[entry.key] = entry.value.encode() if entry.operation == "put" else None
     return CacheCase(scenario, tuple(deliveries), expected)

@@ -40,7 +40,7 @@ check = questionnaire(
     kind="prediction",
     names=("changes",),
     hints=(
-        "Use `change` and `bucket_log` to try each change on a spare bucket.",
+        "Use `change` and `stream` to try each change on a spare bucket.",
         "The reply tells you whether a change is rejected. Otherwise compare the bucket before and after: is every revision still there, and does get still find b?",
         "Three changes are rejected. One trims history immediately, one affects only future writes, and one empties the bucket.",
     ),

@@ -11,7 +11,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster, Cluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.diagrams.group_diagrams import group_logs
+from kvcore.lab.diagrams.raft_logs import group_logs
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.viz.serverlogs import ServerLog
 

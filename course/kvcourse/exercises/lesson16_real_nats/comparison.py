@@ -3,7 +3,7 @@
 The same notebooks run on both servers. Each row of `EXPECTATIONS` explains a result that can
 differ, or one that is unexpectedly the same, and names the test that verifies it.
 
-In lessons 01 to 04, 06 and 11, cells that no row mentions print the same output on both.
+In lessons 01 to 04 and 11, cells that no row mentions print the same output on both.
 `docs/differences.md` lists all known differences.
 """
 
@@ -25,7 +25,7 @@ class Expectation(FrozenStruct):
     kvcore: str
     nats: str
     why: str
-    cells: tuple[str, ...]  # the lessons and cells that show it: "04 cell-10"
+    cells: tuple[str, ...]  # the lessons and cells that show it: "04 failover"
     proof: str  # the test that compares both
 
     @property
@@ -44,7 +44,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "1",
         "1",
         "each replica costs a write on another machine, so replication is opt-in: --replicas 3",
-        ("01 cell-06", "04 cell-05"),
+        ("04 default",),
         _LIVE,
     ),
     Expectation(
@@ -125,7 +125,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "0.3 to 0.6 s",
         "4 to 9 s",
         "kvcore uses short timers to keep lessons fast; --timers nats selects nats-server's",
-        ("04 cell-10", "04 two-down", "04 cell-19"),
+        ("04 failover",),
         _LIVE,
     ),
     Expectation(
@@ -134,7 +134,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "50 ms",
         "1 s",
         "kvcore's timers are about 20 times shorter, to keep lessons fast",
-        ("04 cell-19",),
+        ("04 election",),
         _LIVE,
     ),
     Expectation(
@@ -143,7 +143,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "0.3 to 0.6 s",
         "10 to 20 s",
         "on both servers, puts time out until then and are rejected immediately afterward",
-        ("06 cell-06", "06 cell-08"),
+        ("06 again",),
         _LIVE,
     ),
     Expectation(
@@ -179,7 +179,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "refused: 10005",
         "made",
         "kvcore does not place replicas on disconnected servers",
-        ("04 cell-15",),
+        ("04 buckets",),
         _LIVE,
     ),
     Expectation(
@@ -188,7 +188,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "offline",
         "online",
         "nats-server marks a server offline only after more than 40 s without contact",
-        ("04 cell-10",),
+        ("04 failures",),
         _LIVE,
     ),
     Expectation(
@@ -197,7 +197,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "the same in each run of a seed",
         "chance",
         "it depends on which election timer expires first; the simulator seeds these timers",
-        ("04 cell-05", "06 five-copies"),
+        ("04 election",),
         _LIVE,
     ),
     Expectation(
@@ -214,8 +214,8 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "increments lost or rejected under concurrent gets and puts",
         "the same number in each run of a seed",
         "any number",
-        "real timing varies; diagrams assume that a request arrives halfway through its round trip",
-        ("03 cell-06", "03 cell-09", "03 cell-24", "03 cell-26", "03 cell-28"),
+        "real timing varies from run to run; the simulator's timing depends only on the seed",
+        ("03 eight",),
         _BACKENDS,
     ),
     Expectation(
@@ -224,7 +224,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "lost, or not yet read, by the seed",
         "mostly there already",
         "simulated latency is a few tenths of a millisecond; loopback latency, a few hundredths",
-        ("03 cell-32", "03 cell-34", "09 cell-18", "09 cell-19", "09 cell-20"),
+        ("09 cell-18", "09 cell-19", "09 cell-20"),
         _BACKENDS,
     ),
 )
@@ -247,13 +247,10 @@ def expected(topic: str) -> Expectation:
     )
 
 
-def expectations(
-    cell: str = "", *, differing: bool | None = None, why: bool = False
-) -> "pd.DataFrame":
+def expectations(*, differing: bool | None = None, why: bool = False) -> "pd.DataFrame":
     """Compare the behavior of kvcore and nats-server, one row per topic.
 
     Args:
-        cell: Keep only the topics of a lesson ("04") or of a cell ("04 cell-10").
         differing: Keep only the topics on which the servers differ (True) or agree (False).
         why: Add the columns `why` (the cause) and `shown in` (the cells).
 
@@ -261,7 +258,7 @@ def expectations(
         A DataFrame indexed by `topic`, with one text column per server.
 
     Example:
-        >>> expectations("04", differing=True, why=True)
+        >>> expectations(differing=True, why=True)
     """
     import pandas as pd
 
@@ -269,11 +266,7 @@ def expectations(
     rows = [
         (row.topic, row.kvcore, row.nats, row.why, ", ".join(row.cells))
         for row in EXPECTATIONS
-        if _is_shown_in(row, cell) and differing in (None, row.differs)
+        if differing in (None, row.differs)
     ]
     comparison = pd.DataFrame(rows, columns=columns).set_index("topic")
     return comparison if why else comparison.drop(columns=["why", "shown in"])
-
-
-def _is_shown_in(row: Expectation, cell: str) -> bool:
-    return not cell or any(name == cell or name.split()[0] == cell for name in row.cells)

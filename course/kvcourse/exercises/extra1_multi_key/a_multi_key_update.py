@@ -1,0 +1,585 @@
+"""Exercise x1a: update two keys atomically, by writing the parts and then switching a pointer.
+
+The check saves pages one after another, crashes a writer before each of its requests, runs a writer
+against a reader and against another writer in many interleavings, and saves with a stale revision.
+Each run has its own cluster, so that a failing run's revisions start at 1.
+"""
+
+import asyncio
+import hashlib
+import inspect
+import itertools
+import json
+import re
+import uuid
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, TypeAlias
+
+from nats.aio.client import Client
+from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import defer_interleaving
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.player.call_text import describe
+from kvcore.sim.interleavings import Interleavings
+from kvcore.sim.network.exchange_recorder import ExchangeRecorder
+from kvcore.sim.network.request_gate import Interleaving, RequestGate, interleave
+from kvcore.sim.tracing.kv_protocol import KeyRequest, parse_request
+from kvcourse.exercises.lesson03_revisions.interleavings import Pick
+
+Page: TypeAlias = tuple[bytes, bytes]
+Scenario: TypeAlias = Callable[["_Site"], Awaitable[None]]
+
+BUCKET, POINTER = "site", "current"
+OLD_PAGE: Page = (b"html-old", b"css-old")
+NEW_PAGES: dict[str, Page] = {"A": (b"html-A", b"css-A"), "B": (b"html-B", b"css-B")}
+READER = "R"
+MAX_INTERLEAVINGS = 50  # per race, to limit CPU time; the solutions have at most 20
+MAX_REQUESTS = 40  # per run; the solutions need 6
+
+
+@exercise(
+    "x1a",
+    names=("save_page", "load_page"),
+    seeds=1,
+    hints=(
+        "Only a write to a single key is atomic. Which of your writes should make the new page visible?",
+        "Write both parts under keys that no other save uses, so no reader finds them yet. Then switch the pointer by compare-and-set. A reader gets the pointer once and follows it.",
+        'Set version = uuid.uuid4().hex, put f"html.{version}" and f"css.{version}", then update "current" to the version with last=revision. load_page gets "current" and uses its value and its revision.',
+    ),
+    wrong={
+        "single_value": "One value is the best design for small data, but these parts are too large for it. Which key holds each part?",
+        "wrong_load_result": "No other client was running. What did you store, and what does the docstring tell load_page to return?",
+        "rejects_valid_save": "The pointer was still at the given revision. Which condition did your write require, and what did you return?",
+        "overwrites_in_place": "You overwrote a part of the page that readers can see. Where can the new parts go without touching the old ones?",
+        "pointer_first": "The pointer named a part that did not exist yet. Which write must come last?",
+        "deletes_old_parts": "You deleted a part that a reader still needed. Can a writer know that no reader is following the old pointer?",
+        "deletes_shared_part": "A rejected save deleted its parts, but the current page has the same contents, and so the same keys. Who else may be using a key that is named after its content?",
+        "local_counter": "Your keys are numbered by a Python variable. Each writer is a separate program with its own copy of it. Which keys do two writers choose for their first save?",
+        "rereads_pointer": "The pointer changed between two of your reads. How many times does load_page need to read it?",
+        "blocked_by_crashed_save": "A crashed save left a key behind, and the next save needed the same key. How can every attempt get its own keys?",
+        "part_names_collide": "Two saves chose the same key for different contents, so the loser overwrote the winner's part. What makes a name unique without coordination?",
+        "unconditional_pointer": "You replaced a page that your caller had never seen. Which revision must the pointer still have when you switch it?",
+        "mishandles_rejection": "The server rejected the pointer update, as it should. What must save_page return then?",
+        "never_finishes": "Your code kept sending requests. Can a retry with the same revision ever succeed?",
+    },
+    compare="Random names make every attempt independent. Content hashes let versions share an unchanged part, as in Git. In both, a part never changes once written, and the pointer update is the commit point.",
+)
+def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+    """Check that readers see only complete pages, and that one of two competing saves wins."""
+    seed = next(iter(seeds))  # the search is systematic, so more seeds would add nothing
+
+    def run(scenario: Scenario) -> None:
+        in_simulation(_run_scenario, learner, scenario, seed=seed)
+
+    try:
+        run(_check_sequential_saves)
+        run(_check_crashes)
+        counts = []
+        for race in (_check_concurrent_reader, _check_concurrent_writers):
+            orders = Interleavings(MAX_INTERLEAVINGS)
+            while orders.more():
+                run(partial(race, pick=orders.pick))
+            counts.append(orders.count)
+        run(_check_stale_saves)
+        run(_check_write_order)
+    except _WrongAnswerError as error:
+        return error.verdict
+    return passed(
+        f"a crash before each request, {counts[0]} interleavings with a reader, "
+        f"{counts[1]} with another writer, stale revisions"
+    )
+
+
+class _WrongAnswerError(Exception):
+    """Ends the check at the first failing run."""
+
+    def __init__(self, verdict: Verdict) -> None:
+        super().__init__(verdict.observed)
+        self.verdict = verdict
+
+
+class _Site:
+    """A bucket with a saved page, and the clients that call the learner's functions on it."""
+
+    def __init__(self, cluster: BaseCluster, learner: Any, seed: int) -> None:
+        self._cluster = cluster
+        self._save_page, self._load_page = learner
+        self._seed = seed
+        self._clients: dict[str, Client] = {}
+        self._handles: dict[str, KeyValue] = {}
+        self._recorder: ExchangeRecorder
+        self._visible_keys: set[str] = set()
+        self.revision = 0  # the pointer's revision when the run began
+
+    async def open(self) -> None:
+        """Connect new clients, which replace any that have crashed."""
+        for name in (*NEW_PAGES, READER):
+            self._clients[name] = await self._cluster.connect()
+            js = self._clients[name].jetstream()
+            self._handles[name] = await js.create_key_value(bucket=BUCKET)
+        self._recorder = ExchangeRecorder(self._clients)
+
+    async def start_from(self, page: Page) -> None:
+        """Save and verify `page` with no other client running, and start a new recording."""
+        situation = f"A saves {page} with revision {self.revision}"
+        result = await self.save("A", page)
+        if result is not True:
+            raise self.fail(
+                f"{situation}: {_describe_result(result)}", "True", "rejects_valid_save"
+            )
+        stored = {request.value for request in self._list_requests().get("A", [])}
+        if any(page[0] in value and page[1] in value for value in stored if value):
+            raise self.fail(f"{situation} in one value", "one key per part", "single_value")
+        loaded = await self.load()
+        keys = {request.key for request in self._list_requests().get(READER, [])}
+        self.revision = await self.read_pointer_revision()
+        if loaded != (*page, self.revision):
+            required = f"both parts and the revision of {POINTER!r}: {(*page, self.revision)}"
+            raise self.fail(
+                f"{situation}; R loads {_describe_result(loaded)}", required, "wrong_load_result"
+            )
+        self._visible_keys = keys - {POINTER}
+        self._recorder.clear()
+
+    async def read_pointer_revision(self) -> int:
+        """Return the pointer's revision, or 0 if it is missing, without recording a request."""
+        recorded_count = len(self._recorder.exchanges)
+        try:
+            return (await self._handles["B"].get(POINTER)).revision or 0
+        except KeyNotFoundError:
+            return 0
+        finally:
+            del self._recorder.exchanges[recorded_count:]
+
+    async def save(self, writer: str, page: Page, revision: int | None = None) -> object:
+        """Return the result of `save_page`, or the rejection that it raised."""
+        revision = self.revision if revision is None else revision
+        try:
+            return await call_answer(self._save_page, self._handles[writer], *page, revision)
+        except KeyWrongLastSequenceError as error:
+            return error
+
+    async def load(self) -> object:
+        """Return the result of `load_page`, or the error that it raised for a missing key."""
+        try:
+            loaded = await call_answer(self._load_page, self._handles[READER])
+        except KeyNotFoundError as error:
+            return error
+        return tuple(loaded) if isinstance(loaded, list) else loaded
+
+    async def race(
+        self, work: Mapping[str, Awaitable[object]], pick: Pick, *, crash_after: int = MAX_REQUESTS
+    ) -> Interleaving:
+        """Run one interleaving. A client that is cut short never sends another request."""
+        gates = {name: RequestGate(self._clients[name]) for name in work}
+        run = await interleave(work, gates, pick, bound=crash_after)
+        for name, error in run.errors.items():
+            if name not in run.unfinished:  # a crashed client's cleanup code times out
+                raise error
+        if run.unfinished and crash_after == MAX_REQUESTS:
+            observed = f"{run.unfinished[0]} is still running after {MAX_REQUESTS} requests"
+            raise self.fail(observed, "every call returns", "never_finishes")
+        for name in run.values:
+            gates[name].open()
+        return run
+
+    def require_page(
+        self, loaded: object, allowed: list[tuple[object, ...]], situation: str
+    ) -> None:
+        """Fail unless `loaded` is one of the allowed results of `load_page`."""
+        if loaded not in allowed:
+            raise self.fail(
+                f"{situation}; R loads {_describe_result(loaded)}",
+                " or ".join(map(str, dict.fromkeys(allowed))),
+                self._diagnose_load(loaded),
+            )
+
+    def require_false(self, result: object, situation: str) -> None:
+        """Fail unless a save with a stale revision returned False."""
+        if result is not False:
+            is_rejected = any(
+                exchange.subject.endswith(f".{POINTER}") and describe(exchange).outcome == "failed"
+                for exchange in self._recorder.exchanges
+            )
+            hint = "mishandles_rejection" if is_rejected else "unconditional_pointer"
+            raise self.fail(situation, "False from the save whose revision is stale", hint)
+
+    def find_key_counters(self) -> set[tuple[str, int]]:
+        """Return the name and value of each variable that the visible keys are numbered after."""
+        numbers = [int(text) for key in self._visible_keys for text in re.findall(r"\d+", key)]
+        return {
+            (name, value)
+            for name, value in _read_counters(self._save_page).items()
+            # The variable may have advanced once per part since the keys were named.
+            if numbers and all(0 <= value - number <= len(OLD_PAGE) for number in numbers)
+        }
+
+    def require_pointer_last(self) -> None:
+        """Fail if A wrote a key that the reader needs after it wrote the pointer."""
+        requests = self._list_requests()
+        needed = {request.key for request in requests[READER]}
+        *_, last_key = (r.key for r in requests["A"] if r.op != "get" and r.key in needed)
+        if last_key != POINTER:
+            observed = f"A writes {short_repr(last_key)} after the pointer"
+            raise self.fail(observed, "both parts before the pointer", "pointer_first")
+
+    def fail(self, observed: str, required: str, hint: str) -> _WrongAnswerError:
+        """Return the error to raise, with the recorded requests as its trace and diagram."""
+        exchanges = tuple(self._recorder.exchanges)
+        trace = [describe(exchange).text for exchange in exchanges]
+        diagram = defer_interleaving(exchanges, label_keys=True)
+        return _WrongAnswerError(
+            not_yet(observed, required, seed=self._seed, hint=hint, trace=trace, diagram=diagram)
+        )
+
+    def _list_requests(self) -> dict[str, list[KeyRequest]]:
+        requests: dict[str, list[KeyRequest]] = {}
+        for exchange in self._recorder.exchanges:
+            if request := parse_request(exchange.subject, exchange.headers, exchange.payload):
+                requests.setdefault(exchange.client, []).append(request)
+        return requests
+
+    def _diagnose_load(self, loaded: object) -> str:
+        requests = self._list_requests()
+        by_a, by_b = ([r for r in requests.get(name, []) if r.op != "get"] for name in NEW_PAGES)
+        if isinstance(loaded, KeyNotFoundError):
+            if any(write.value is None for write in by_b) and not by_a:
+                return "deletes_shared_part"
+            has_deleted = any(write.value is None for write in by_a + by_b)
+            return "deletes_old_parts" if has_deleted else "pointer_first"
+        keys_a, keys_b = ({write.key for write in writes} - {POINTER} for writes in (by_a, by_b))
+        if (keys_a | keys_b) & self._visible_keys:
+            return "overwrites_in_place"
+        if keys_a & keys_b:
+            return "part_names_collide"
+        pointer_reads = sum(request.key == POINTER for request in requests.get(READER, []))
+        return "rereads_pointer" if pointer_reads > 1 else ""
+
+
+def _describe_result(result: object) -> str:
+    return type(result).__name__ if isinstance(result, Exception) else short_repr(result)
+
+
+def _read_counters(function: object) -> dict[str, int]:
+    """Return the integers and `itertools.count` objects that a function uses from outside."""
+    if not inspect.isfunction(function):
+        return {}
+    variables = inspect.getclosurevars(function)
+    return {
+        name: int(match[1])
+        for name, value in {**variables.globals, **variables.nonlocals}.items()
+        if isinstance(value, int | itertools.count) and (match := re.search(r"(\d+)", repr(value)))
+    }
+
+
+async def _run_scenario(cluster: BaseCluster, learner: Any, scenario: Scenario, seed: int) -> None:
+    site = _Site(cluster, learner, seed)
+    await site.open()
+    await site.start_from(OLD_PAGE)
+    await scenario(site)
+
+
+async def _check_sequential_saves(site: _Site) -> None:
+    """Change one part at a time, and then return to contents that were saved before."""
+    html, css = NEW_PAGES["A"]
+    pages = ((html, OLD_PAGE[1]), (html, css), OLD_PAGE)
+    counters: set[tuple[str, int]] = set()
+    for page in pages:
+        await site.start_from(page)
+        counters |= site.find_key_counters()
+    # The writers share this process, so no race would expose a counter that real ones can't share.
+    for name, count in Counter(name for name, _ in counters).items():
+        if count == len(pages):
+            observed = f"the parts' keys are numbered by the variable {name}"
+            raise site.fail(observed, "keys that are unique across programs", "local_counter")
+
+
+async def _check_crashes(site: _Site) -> None:
+    """Crash A after 1, 2, … requests until it finishes. B must be able to save after each crash."""
+    for count in range(1, MAX_REQUESTS + 1):
+        run = await site.race({"A": site.save("A", NEW_PAGES["A"])}, min, crash_after=count)
+        if not run.unfinished:
+            return
+        situation = f"A crashes after {count} of its requests"
+        revision = await site.read_pointer_revision()
+        allowed: list[tuple[object, ...]] = [(*OLD_PAGE, revision), (*NEW_PAGES["A"], revision)]
+        site.require_page(await site.load(), allowed, situation)
+        result = await site.save("B", NEW_PAGES["B"], revision)
+        if result is not True:
+            observed = f"{situation}; B saves with the latest revision: {_describe_result(result)}"
+            raise site.fail(observed, "True", "blocked_by_crashed_save")
+        site.revision = await site.read_pointer_revision()
+        site.require_page(
+            await site.load(), [(*NEW_PAGES["B"], site.revision)], f"{situation}; B saves"
+        )
+        await site.open()
+        await site.start_from(OLD_PAGE)
+
+
+async def _check_concurrent_reader(site: _Site, pick: Pick) -> None:
+    run = await site.race({"A": site.save("A", NEW_PAGES["A"]), READER: site.load()}, pick)
+    site.require_page(
+        run.values[READER],
+        [(*OLD_PAGE, site.revision), (*NEW_PAGES["A"], await site.read_pointer_revision())],
+        f"A saves during a load, in the order {run.text}",
+    )
+
+
+async def _check_concurrent_writers(site: _Site, pick: Pick) -> None:
+    run = await site.race({name: site.save(name, page) for name, page in NEW_PAGES.items()}, pick)
+    situation = (
+        f"A and B save with the same revision, in the order {run.text}: {short_repr(run.values)}"
+    )
+    winner, loser = ("A", "B") if run.values["A"] is True else ("B", "A")
+    if run.values[winner] is not True:
+        raise site.fail(situation, "True from one of the saves", "rejects_valid_save")
+    site.require_false(run.values[loser], situation)
+    expected = (*NEW_PAGES[winner], await site.read_pointer_revision())
+    site.require_page(await site.load(), [expected], situation)
+
+
+async def _check_stale_saves(site: _Site) -> None:
+    """A rejected save must leave the page intact, even if the two pages share their parts."""
+    stale_revision = site.revision
+    (html, css), (other_html, other_css) = NEW_PAGES.values()
+    for page in ((html, other_css), (other_html, css), (html, css)):
+        await site.start_from((html, css))
+        result = await site.save("B", page, stale_revision)
+        situation = f"B saves {page} with a stale revision: {_describe_result(result)}"
+        site.require_false(result, situation)
+        site.require_page(await site.load(), [(html, css, site.revision)], situation)
+
+
+async def _check_write_order(site: _Site) -> None:
+    """Requests sent with `gather` pass a gate together, so the races can't separate them."""
+    await site.save("A", NEW_PAGES["A"])
+    await site.load()
+    site.require_pointer_last()
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution(part="save_page", approach="random_version")
+async def save_with_random_version(kv, html, css, revision):
+    """Name the parts after a random version, which the pointer holds."""
+    version = uuid.uuid4().hex
+    await kv.put(f"html.{version}", html)
+    await kv.put(f"css.{version}", css)
+    try:
+        await kv.update("current", version.encode(), last=revision)
+    except KeyWrongLastSequenceError:
+        return False
+    return True
+
+
+@solution(part="load_page", approach="random_version")
+async def load_with_random_version(kv):
+    pointer = await kv.get("current")
+    version = pointer.value.decode()
+    html = await kv.get(f"html.{version}")
+    css = await kv.get(f"css.{version}")
+    return html.value, css.value, pointer.revision
+
+
+@solution(part="save_page", approach="content_hashes")
+async def save_with_content_hashes(kv, html, css, revision):
+    """Name each part after the hash of its content, and list both names in the pointer."""
+    keys = []
+    for part in (html, css):
+        keys.append(hashlib.sha256(part).hexdigest())
+        await kv.put(keys[-1], part)
+    try:
+        await kv.update("current", json.dumps(keys).encode(), last=revision)
+    except KeyWrongLastSequenceError:
+        return False
+    return True
+
+
+@solution(part="load_page", approach="content_hashes")
+async def load_with_content_hashes(kv):
+    pointer = await kv.get("current")
+    html, css = await asyncio.gather(*map(kv.get, json.loads(pointer.value)))
+    return html.value, css.value, pointer.revision
+
+
+# Wrong answers, which test the check.
+
+
+async def _put_parts(kv, version, html, css):
+    await kv.put(f"html.{version}", html)
+    await kv.put(f"css.{version}", css)
+
+
+async def _switch_pointer(kv, version, revision):
+    try:
+        await kv.update("current", version.encode(), last=revision)
+    except KeyWrongLastSequenceError:
+        return False
+    return True
+
+
+@wrong_answer(hint="single_value", part="save_page")
+async def save_both_in_the_pointer(kv, html, css, revision):
+    return await _switch_pointer(kv, json.dumps([html.decode(), css.decode()]), revision)
+
+
+@wrong_answer(hint="overwrites_in_place", part="save_page")
+async def save_in_place(kv, html, css, revision):
+    await _put_parts(kv, "live", html, css)
+    return await _switch_pointer(kv, "live", revision)
+
+
+@wrong_answer(hint="overwrites_in_place", part="save_page")
+async def save_named_after_html_only(kv, html, css, revision):
+    version = hashlib.sha256(html).hexdigest()
+    await _put_parts(kv, version, html, css)
+    return await _switch_pointer(kv, version, revision)
+
+
+@wrong_answer(hint="pointer_first", part="save_page")
+async def save_pointer_first(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    if not await _switch_pointer(kv, version, revision):
+        return False
+    await _put_parts(kv, version, html, css)
+    return True
+
+
+@wrong_answer(hint="pointer_first", part="save_page")
+async def save_sends_pointer_with_parts(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    is_saved, *_ = await asyncio.gather(
+        _switch_pointer(kv, version, revision),
+        kv.put(f"html.{version}", html),
+        kv.put(f"css.{version}", css),
+    )
+    return is_saved
+
+
+@wrong_answer(hint="unconditional_pointer", part="save_page")
+async def save_puts_pointer(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    await kv.put("current", version.encode())
+    return True
+
+
+@wrong_answer(hint="unconditional_pointer", part="save_page")
+async def save_checks_then_puts_pointer(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    if revision and (await kv.get("current")).revision != revision:
+        return False
+    await kv.put("current", version.encode())
+    return True
+
+
+@wrong_answer(hint="part_names_collide", part="save_page")
+async def save_named_after_revision(kv, html, css, revision):
+    await _put_parts(kv, revision + 1, html, css)
+    return await _switch_pointer(kv, str(revision + 1), revision)
+
+
+@wrong_answer(hint="blocked_by_crashed_save", part="save_page")
+async def save_creates_parts_named_after_revision(kv, html, css, revision):
+    try:
+        await kv.create(f"html.{revision}", html)
+        await kv.create(f"css.{revision}", css)
+    except KeyWrongLastSequenceError:
+        return False
+    return await _switch_pointer(kv, str(revision), revision)
+
+
+@wrong_answer(hint="deletes_old_parts", part="save_page")
+async def save_then_delete_old_html(kv, html, css, revision):
+    old_version = (await kv.get("current")).value.decode() if revision else ""
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    is_saved = await _switch_pointer(kv, version, revision)
+    if is_saved and old_version:
+        await kv.delete(f"html.{old_version}")
+    return is_saved
+
+
+@wrong_answer(hint="deletes_shared_part", part="save_page")
+async def save_deletes_rejected_hash(kv, html, css, revision):
+    version = hashlib.sha256(html + css).hexdigest()
+    await _put_parts(kv, version, html, css)
+    is_saved = await _switch_pointer(kv, version, revision)
+    if not is_saved:
+        await kv.delete(f"html.{version}")
+    return is_saved
+
+
+_versions = itertools.count(1)
+
+
+@wrong_answer(hint="local_counter", part="save_page")
+async def save_named_after_counter(kv, html, css, revision):
+    version = str(next(_versions))
+    await _put_parts(kv, version, html, css)
+    return await _switch_pointer(kv, version, revision)
+
+
+@wrong_answer(hint="mishandles_rejection", part="save_page")
+async def save_always_true(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    await _switch_pointer(kv, version, revision)
+    return True
+
+
+@wrong_answer(hint="mishandles_rejection", part="save_page")
+async def save_raises_rejection(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    await kv.update("current", version.encode(), last=revision)
+    return True
+
+
+@wrong_answer(hint="never_finishes", part="save_page")
+async def save_retries_forever(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    while not await _switch_pointer(kv, version, revision):
+        pass
+    return True
+
+
+@wrong_answer(hint="rejects_valid_save", part="save_page")
+async def save_omits_revision(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    return await _switch_pointer(kv, version, None)
+
+
+@wrong_answer(hint="rereads_pointer", part="load_page")
+async def load_reads_pointer_per_part(kv):
+    parts = []
+    for name in ("html", "css"):
+        pointer = await kv.get("current")
+        parts.append((await kv.get(f"{name}.{pointer.value.decode()}")).value)
+    return *parts, pointer.revision
+
+
+@wrong_answer(hint="rereads_pointer", part="load_page")
+async def load_rereads_revision(kv):
+    version = (await kv.get("current")).value.decode()
+    html, css = await kv.get(f"html.{version}"), await kv.get(f"css.{version}")
+    return html.value, css.value, (await kv.get("current")).revision
+
+
+@wrong_answer(hint="wrong_load_result", part="load_page")
+async def load_returns_part_revision(kv):
+    version = (await kv.get("current")).value.decode()
+    html, css = await kv.get(f"html.{version}"), await kv.get(f"css.{version}")
+    return html.value, css.value, css.revision

@@ -1,0 +1,391 @@
+"""Exercise x1b: determine the outcome of an update that timed out.
+
+Each case loses the reply, loses the request or delays the request, with or without concurrent
+writes. The learner's function runs on a new connection before any delayed request arrives, and its
+result must remain true afterward. "unknown" is correct only if reads can't decide, because the
+history was trimmed or the request is in flight. The function may also force an outcome.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from random import Random
+from typing import Any, TypeAlias
+
+from msgspec import Struct
+from nats.aio.client import Client
+from nats.errors import TimeoutError as NatsTimeoutError
+from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.player.call_text import describe
+from kvcore.sim.network.exchange_recorder import ExchangeRecorder
+from kvcore.sim.network.request_gate import RequestGate, get_transport
+from kvcore.structs import FrozenStruct
+
+DONE, NOT_DONE, UNKNOWN = "done", "not done", "unknown"
+KEY = "mode"
+WORDS = ("amber", "blue", "green", "plum", "rose", "teal")
+
+
+class TimeoutCase(FrozenStruct):
+    """A timeout scenario: the request's delivery, concurrent writes and expected outcome."""
+
+    name: str
+    request: str  # "arrives", "is lost", "is late"
+    puts_before: int  # Puts by other clients before the update arrives.
+    puts_after: int
+    history: int
+    expected: str
+    description: str
+
+
+CASES = (
+    TimeoutCase("a", "arrives", 0, 0, 5, DONE, "the update is stored, but its ack is lost"),
+    TimeoutCase("b", "arrives", 0, 2, 5, DONE, "stored, the ack is lost, then two more puts"),
+    TimeoutCase("c", "is lost", 1, 0, 5, NOT_DONE, "the request is lost, then another client puts"),
+    TimeoutCase(
+        "d", "arrives", 1, 1, 5, NOT_DONE, "rejected after another put, and the reply is lost"
+    ),
+    TimeoutCase("e", "is late", 0, 0, 5, UNKNOWN, "the request is delayed, with no other writes"),
+    TimeoutCase("f", "arrives", 0, 2, 1, UNKNOWN, "stored, the ack is lost, two puts, history 1"),
+    TimeoutCase("g", "is lost", 2, 0, 1, UNKNOWN, "the request is lost, two puts, history 1"),
+)
+
+
+@exercise(
+    "x1b",
+    names=("outcome_of",),
+    seeds=3,
+    hints=(
+        "The update was conditional. If it was applied, where must it be in the key's history?",
+        "It can only be the key's next entry after `revision`. If that entry is still retained, it decides the outcome. What if there is no such entry yet?",
+        "Read kv.history(key). If it contains my_value, return 'done'. If it contains both `revision` and a later entry, return 'not done'. Otherwise return 'unknown'.",
+    ),
+    wrong={
+        "treats_timeout_as_failure": "A timeout comes from the client's own timer and says nothing about the server. Where can you look for your value?",
+        "needlessly_unknown": "The outcome can be determined here. What follows `revision` in the key's history?",
+        "checks_only_newest": "Your value is not the latest, but it may have been stored and overwritten. Check the earlier entries too.",
+        "overlooks_delayed_request": "Nothing had changed when you read, but the delayed request arrived afterward. Can a read prove that no request is in flight?",
+        "overlooks_trimmed_history": "The history limit removed messages after `revision`. Could yours have been one of them?",
+        "overlooks_own_write": "A rejection only means that the key was written after `revision`. Could that write be your own?",
+        "writes_twice": "Your value was stored twice. Which expected revision allowed the second write?",
+        "claims_rival_write": "Your value was never stored. If the key was written after `revision`, whose value is it?",
+        "overwrites_rival": "You overwrote another client's value. Do you need a put to determine your update's outcome?",
+        "wrong_return_value": "Return 'done', 'not done' or 'unknown'.",
+    },
+    compare="One solution only reads, so it returns 'unknown' while the request may be in flight. The other rewrites the old value at the same expected revision, which guarantees that the delayed request is rejected.",
+)
+def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+    """Run every timeout scenario for each seed."""
+    count = 0
+    for seed in seeds:
+        for case in CASES:
+            verdict = in_simulation(_check_case, learner, case, seed=seed)
+            if verdict is not None:
+                return verdict
+            count += 1
+    return passed(
+        f"{len(CASES)} timeout scenarios (three undecidable by reads), {count} runs in total"
+    )
+
+
+Finish: TypeAlias = Callable[[], Awaitable[None]]
+
+
+class _TimeoutSetup(Struct):
+    """The clients and values used by one timeout scenario."""
+
+    writer: Client
+    kv: KeyValue  # Uses the writer's connection.
+    other_kv: KeyValue
+    my_value: bytes
+    words: list[str]
+
+
+async def _check_case(
+    cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, seed: int
+) -> Verdict | None:
+    rng = Random(f"{seed}/{case.name}")
+    writer = await cluster.connect(allow_reconnect=False)
+    kv = await writer.jetstream().create_key_value(bucket="flags", history=case.history)
+    other_kv = await (await cluster.connect()).jetstream().key_value("flags")
+    words = rng.sample(WORDS, 5)
+    setup = _TimeoutSetup(
+        writer, kv, other_kv, f"{words[0]} by ann-{rng.randrange(100)}".encode(), words
+    )
+    for number in range(rng.randrange(1, 4)):
+        await other_kv.put(f"noise{number}", b"-")
+    revision = await kv.put(KEY, f"{words[1]} by ann".encode())
+    await other_kv.put("noise", b"-")
+    finish = await _force_timeout(setup, case, revision)
+    newest = await _get_latest_value(other_kv)
+    learner_client = await cluster.connect()
+    recorder = ExchangeRecorder({"you": learner_client})
+    reader = await learner_client.jetstream().key_value("flags")
+    result = await call_answer(outcome_of, reader, KEY, setup.my_value, revision)
+    wrote = any(exchange.subject.startswith("$KV.") for exchange in recorder.exchanges)
+    await finish()
+    stored = await _count_stored(cluster, setup.my_value)
+    is_unchanged = newest == await _get_latest_value(other_kv)
+    is_newest = newest == setup.my_value
+    hint = _diagnose(
+        case, result, wrote=wrote, stored=stored, is_unchanged=is_unchanged, is_newest=is_newest
+    )
+    if hint is None:
+        return None
+    steps = [
+        describe(exchange) for exchange in recorder.exchanges if "CONSUMER" not in exchange.subject
+    ]
+    return not_yet(
+        f"{case.description}: outcome_of(kv, {KEY!r}, {setup.my_value!r}, {revision}) returned {short_repr(result)}",
+        _describe_requirement(case, hint),
+        seed=seed,
+        hint=hint,
+        trace=[
+            f"case {case.name}: {case.description}",
+            f"  {KEY} was at revision {revision}; your update sent {setup.my_value!r}",
+            *(f"  {step.text}" for step in steps),
+            f"  you returned {result!r}; in the end your value is stored {stored} times",
+        ],
+        diagram=await _defer_final_history(other_kv),
+    )
+
+
+async def _force_timeout(setup: _TimeoutSetup, case: TimeoutCase, revision: int) -> Finish:
+    """Make the update time out, and return a callback that delivers any delayed request."""
+    transport = get_transport(setup.writer)
+    gate = RequestGate(setup.writer)
+    transport.into.hold(held=True)  # Block all replies.
+    call = asyncio.ensure_future(setup.kv.update(KEY, setup.my_value, last=revision))
+    await gate.wait_for_request()
+    words = iter(setup.words[2:])
+    if case.request != "is lost":
+        await _put_from_other_client(setup, words, case.puts_before)
+    if case.request == "arrives":
+        gate.deliver_next()
+    try:
+        await call
+    except NatsTimeoutError:
+        pass
+    else:
+        raise AssertionError("the update should have timed out, but it received a reply")
+    if case.request == "is lost":
+        transport.abort()
+        await _put_from_other_client(setup, words, case.puts_before)
+    await _put_from_other_client(setup, words, case.puts_after)
+
+    async def finish() -> None:
+        if case.request == "is late":
+            gate.deliver_next()
+        await asyncio.sleep(1)
+
+    return finish
+
+
+async def _put_from_other_client(setup: _TimeoutSetup, words: Iterable[str], count: int) -> None:
+    for word, _ in zip(words, range(count), strict=False):
+        await setup.other_kv.put(KEY, f"{word} by bo".encode())
+
+
+async def _get_latest_value(kv: KeyValue) -> bytes | None:
+    try:
+        value: bytes | None = (await kv.get(KEY)).value
+    except KeyNotFoundError:
+        return None
+    return value
+
+
+async def _count_stored(cluster: BaseCluster, my_value: bytes) -> int:
+    """Count the occurrences of `my_value` in the key's history."""
+    kv = await (await cluster.connect()).jetstream().key_value("flags")
+    return [entry.value for entry in await kv.history(KEY)].count(my_value)
+
+
+def _diagnose(
+    case: TimeoutCase,
+    result: object,
+    *,
+    wrote: bool,
+    stored: int,
+    is_unchanged: bool,
+    is_newest: bool,
+) -> str | None:
+    """Return the hint key for a wrong result, or None if the result is correct."""
+    outcome = result.strip().casefold() if isinstance(result, str) else result
+    if outcome not in (DONE, NOT_DONE, UNKNOWN):
+        return "wrong_return_value"
+    if not is_unchanged and case.request != "is late":
+        return "overwrites_rival"
+    if stored > 1:
+        return "writes_twice"
+    if case.name == "e":
+        return _diagnose_delayed_request(outcome, stored)
+    if outcome == case.expected:
+        return None
+    if case.expected == UNKNOWN:
+        return "overlooks_trimmed_history"
+    if outcome == UNKNOWN:
+        return "needlessly_unknown"
+    if outcome == DONE:
+        return "claims_rival_write"
+    return (
+        "overlooks_own_write"
+        if wrote
+        else "treats_timeout_as_failure"
+        if is_newest
+        else "checks_only_newest"
+    )
+
+
+def _diagnose_delayed_request(outcome: object, stored: int) -> str | None:
+    """Return a hint key if the result became false once the delayed request arrived."""
+    if outcome == NOT_DONE and stored:
+        return "overlooks_delayed_request"
+    return "claims_rival_write" if outcome == DONE and not stored else None
+
+
+def _describe_requirement(case: TimeoutCase, hint: str) -> str:
+    if hint in ("writes_twice", "overwrites_rival"):
+        return "an outcome, without changing the key's value or writing yours again"
+    if case.name == "e":
+        return "an outcome that is still true after the delayed request arrives"
+    return {
+        DONE: "'done': the update is in the key's history",
+        NOT_DONE: "'not done': another write took its place, so it can never be stored",
+        UNKNOWN: "'unknown': the relevant history has been removed",
+    }[case.expected]
+
+
+async def _defer_final_history(kv: KeyValue) -> DeferredDiagram:
+    entries = [
+        build_strip_entry(e.revision, KEY, e.value, e.operation) for e in await kv.history(KEY)
+    ]
+    return defer_strip(entries, f"The history of {KEY!r} at the end of the failing run")
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+async def outcome_of_read(kv, key, my_value, revision):
+    """Look for the update directly after `revision` in the key's history."""
+    entries = await kv.history(key)
+    if any(entry.value == my_value for entry in entries):
+        return "done"
+    revisions = [entry.revision for entry in entries]
+    if revision in revisions and revisions[-1] > revision:
+        return "not done"
+    return "unknown"
+
+
+@solution
+async def outcome_of_force_outcome(kv, key, my_value, revision):
+    """Read the history. If the key is unchanged, rewrite it to fence off the delayed update."""
+    previous_revision = None
+    for entry in await kv.history(key):
+        if entry.value == my_value:
+            return "done"
+        if entry.revision > revision:
+            return "not done" if previous_revision == revision else "unknown"
+        previous_revision, old_value = entry.revision, entry.value
+    try:
+        await kv.update(key, old_value, last=revision)
+    except KeyWrongLastSequenceError:
+        return await outcome_of_force_outcome(kv, key, my_value, revision)
+    return "not done"
+
+
+# Wrong answers, which test the check.
+
+
+@wrong_answer(hint="treats_timeout_as_failure")
+async def outcome_of_always_not_done(kv, key, my_value, revision):
+    return "not done"
+
+
+@wrong_answer(hint="needlessly_unknown")
+async def outcome_of_always_unknown(kv, key, my_value, revision):
+    return "unknown"
+
+
+@wrong_answer(hint="checks_only_newest")
+async def outcome_of_checks_only_latest_value(kv, key, my_value, revision):
+    return "done" if (await kv.get(key)).value == my_value else "not done"
+
+
+@wrong_answer(hint="overlooks_delayed_request")
+async def outcome_of_overlooks_delayed_request(kv, key, my_value, revision):
+    entries = await kv.history(key)
+    return "done" if my_value in [entry.value for entry in entries] else "not done"
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def outcome_of_trusts_first_retained_entry(kv, key, my_value, revision):
+    later_entries = [entry for entry in await kv.history(key) if entry.revision > revision]
+    if not later_entries:
+        return "unknown"
+    return "done" if later_entries[0].value == my_value else "not done"
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def outcome_of_resends_update(kv, key, my_value, revision):
+    try:
+        await kv.update(key, my_value, last=revision)
+    except KeyWrongLastSequenceError:
+        return "not done"
+    return "done"
+
+
+@wrong_answer(hint="writes_twice")
+async def outcome_of_rewrites_at_latest_revision(kv, key, my_value, revision):
+    entry = await kv.get(key)
+    await kv.update(key, my_value, last=entry.revision)
+    return "done"
+
+
+@wrong_answer(hint="claims_rival_write")
+async def outcome_of_treats_any_write_as_own(kv, key, my_value, revision):
+    return "done" if (await kv.get(key)).revision > revision else "unknown"
+
+
+@wrong_answer(hint="overwrites_rival")
+async def outcome_of_overwrites_other_write(kv, key, my_value, revision):
+    if (await kv.get(key)).value != my_value:
+        await kv.put(key, my_value)
+    return "done"
+
+
+@wrong_answer(hint="needlessly_unknown")
+async def outcome_of_checks_only_next_revision(kv, key, my_value, revision):
+    try:
+        entry = await kv.get(key, revision=revision + 1)
+    except KeyNotFoundError:
+        return "unknown"
+    return "done" if entry.value == my_value else "not done"
+
+
+@wrong_answer(hint="checks_only_newest")
+async def outcome_of_treats_overwritten_as_failed(kv, key, my_value, revision):
+    entry = await kv.get(key)
+    if entry.value == my_value:
+        return "done"
+    return "not done" if entry.revision > revision else "unknown"
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def outcome_of_overlooks_trimmed_history(kv, key, my_value, revision):
+    entries = await kv.history(key)
+    if my_value in [entry.value for entry in entries]:
+        return "done"
+    return "not done" if entries[-1].revision > revision else "unknown"
+
+
+@wrong_answer(hint="wrong_return_value")
+async def outcome_of_returns_bool(kv, key, my_value, revision):
+    return (await kv.get(key)).value == my_value

@@ -1,0 +1,131 @@
+"""x2a: choose election timeouts that avoid split votes and keep failover fast."""
+
+import math
+from collections.abc import Iterable
+from typing import Any
+
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.exercises.lesson04_elections.election_trials import elections, start_group
+
+ELECTIONS_COUNT = 100
+SLOW_SECONDS, MAX_SPLIT_VOTES, HEALTHY_SECONDS, MAX_EXPIRED_TIMERS = 3, 10, 60, 2
+HEARTBEAT, LATENCY = 0.2, (0.005, 0.04)  # seconds
+LOSS = 0.05
+
+
+@exercise(
+    "x2a",
+    names=("election_timeout",),
+    kind="config",
+    seeds=3,
+    hints=(
+        "Balance three things: lost heartbeats, split votes and failover time.",
+        "The shortest timeout must cover several 0.2 s heartbeats. The range must span many 0.08 s round trips. The longest timeout determines how slow a failover can be.",
+        "Make the shortest timeout six heartbeat intervals, and the longest twice that.",
+    ),
+    wrong={
+        "no_jitter": "All timers expired together, and each server voted for itself. What must differ between servers?",
+        "too_little_jitter": "The timeouts differ too little compared with a round trip. How much of a head start does a candidate need to win?",
+        "shorter_than_heartbeat": "Timers expired although the leader was healthy. How often does it send heartbeats?",
+        "no_margin_for_loss": "This network loses 5% of messages. How many consecutive lost heartbeats does your shortest timeout tolerate?",
+        "timeout_too_long": "Failover is too slow. How long can your servers take to detect a dead leader? The unit is seconds.",
+        "invalid_range": "Give a pair in seconds: the shortest timeout, then the longest.",
+    },
+    compare="Both ranges cover at least five heartbeats and span many round trips. The first causes fewer needless pre-votes, and the second fewer split votes.",
+)
+def check(election_timeout: Any, seeds: Iterable[int]) -> Verdict:
+    """Check the timeouts in healthy groups, then in groups whose leader has crashed."""
+    required = "(shortest, longest) in seconds, both above 0"
+    if not _is_valid_range(election_timeout):
+        return not_yet(
+            f"election_timeout is {short_repr(election_timeout)}", required, hint="invalid_range"
+        )
+    shortest, longest = election_timeout
+    for seed in seeds:
+        verdict = _check_stability(shortest, longest, seed) or _check_failover(
+            shortest, longest, seed
+        )
+        if verdict is not None:
+            return verdict
+    return passed(f"{HEALTHY_SECONDS} s with message loss and {ELECTIONS_COUNT} elections per seed")
+
+
+def _is_valid_range(bounds: object) -> bool:
+    if not isinstance(bounds, tuple | list) or len(bounds) != 2:
+        return False
+    if not all(isinstance(bound, int | float) and not isinstance(bound, bool) for bound in bounds):
+        return False
+    return bool(0 < bounds[0] <= bounds[1] < math.inf)
+
+
+def _run_healthy(timeout: tuple[float, float], seed: int, loss: float) -> RaftHarness:
+    group = start_group(seed=seed, election_timeout=timeout, heartbeat=HEARTBEAT, latency=LATENCY)
+    group.run(HEALTHY_SECONDS, loss=loss, until=lambda: group.timeouts > 10 * MAX_EXPIRED_TIMERS)
+    return group
+
+
+def _check_stability(shortest: float, longest: float, seed: int) -> Verdict | None:
+    for loss, hint in ((0.0, "shorter_than_heartbeat"), (LOSS, "no_margin_for_loss")):
+        group = _run_healthy((shortest, longest), seed, loss)
+        if group.timeouts > MAX_EXPIRED_TIMERS:
+            lost = f", {loss:.0%} of messages lost" if loss else ""
+            return not_yet(
+                f"all servers healthy{lost}: {group.timeouts} timers expired in {group.elapsed:.1f} s, {max(0, len(group.elected) - 1)} needless elections",
+                f"at most {MAX_EXPIRED_TIMERS} in {HEALTHY_SECONDS} s; heartbeats come every {HEARTBEAT} s",
+                seed=seed,
+                hint=hint,
+                trace=group.trace[:16],
+            )
+    return None
+
+
+def _check_failover(shortest: float, longest: float, seed: int) -> Verdict | None:
+    first = (seed - 1) * ELECTIONS_COUNT + 1
+    results = elections(
+        ELECTIONS_COUNT,
+        first_seed=first,
+        election_timeout=(shortest, longest),
+        heartbeat=HEARTBEAT,
+        latency=LATENCY,
+    )
+    split = [result for result in results if result.terms > 1]
+    slow = [result for result in results if result.seconds > SLOW_SECONDS]
+    if len(split) > MAX_SPLIT_VOTES:
+        return not_yet(
+            f"{len(split)} of {len(results)} elections had a split vote and needed another term",
+            f"at most {MAX_SPLIT_VOTES} of {len(results)}",
+            seed=seed,
+            hint="no_jitter" if shortest == longest else "too_little_jitter",
+            trace=max(split, key=lambda result: result.terms).trace[-16:],
+        )
+    if len(slow) > len(results) // 20:
+        return not_yet(
+            f"{len(slow)} of {len(results)} elections took more than {SLOW_SECONDS} s",
+            f"at most {len(results) // 20} of {len(results)}",
+            seed=seed,
+            hint="timeout_too_long",
+            trace=max(slow, key=lambda result: result.seconds).trace[-16:],
+        )
+    return None
+
+
+# Solutions, which `reveal` prints.
+
+election_timeout_six_heartbeats = solution((1.2, 2.4))
+election_timeout_wider_range = solution((1.0, 3.0))
+
+
+# Wrong answers, which test the check.
+
+
+election_timeout_no_jitter = wrong_answer((1.2, 1.2), hint="no_jitter")
+election_timeout_little_jitter = wrong_answer((1.2, 1.23), hint="too_little_jitter")
+election_timeout_quick = wrong_answer((0.06, 0.15), hint="shorter_than_heartbeat")
+election_timeout_milliseconds = wrong_answer((1200, 2400), hint="timeout_too_long")
+election_timeout_one_heartbeat = wrong_answer((0.3, 0.6), hint="no_margin_for_loss")
+election_timeout_too_long = wrong_answer((5.0, 10.0), hint="timeout_too_long")
+election_timeout_backwards = wrong_answer((2.4, 1.2), hint="invalid_range")
+election_timeout_infinite = wrong_answer((1.2, float("inf")), hint="invalid_range")

@@ -1,0 +1,234 @@
+"""x3b: write a commit rule that loses acknowledged writes.
+
+The check installs the rule in a leader, isolates it, heals the partition and compares the
+acknowledged writes with the final log.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec.structs import replace
+
+from kvcore.custom_code import from_numpy
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import DeferredDiagram
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, VerdictStatus, not_yet, passed, short_repr
+from kvcore.lab.checks.quiz import Question, grade_quiz
+from kvcore.raft.entry import Entry, EntryKind
+from kvcore.raft.log import Log
+from kvcourse.exercises.extra3_raft_rules.commit_trial import Rule, try_rule
+
+_RULES = ("one vote per term", "majority commit", "own-term commit", "log matching")
+
+_QUESTIONS = {
+    "broken": Question(
+        "majority commit",
+        {
+            "one vote per term": "blames_vote_rule",
+            "own-term commit": "blames_term_rule",
+            "log matching": "blames_log_matching",
+        },
+        _RULES,
+        required="the rule that your function leaves out",
+    ),
+    "truncation": Question(
+        "right",
+        {"wrong": "blames_truncation"},
+        ("right", "wrong"),
+        required="whether n1 should have kept its entry after the heal",
+    ),
+}
+
+_LOG = Log(
+    first=1,
+    entries=tuple(Entry(index, 2, EntryKind.COMMAND, b"") for index in range(1, 8)),
+)
+
+_TERM, _COMMIT = 2, 3
+
+
+@exercise(
+    "x3b",
+    names=("at_append", "violated"),
+    seeds=3,
+    hints=(
+        "A correct leader waits for a majority, but yours waits for no follower. Which number in `matches` is its own?",
+        "`matches` includes the leader, and no follower is ahead of it. The violated rule is the condition that your function no longer tests.",
+        "Return max(matches) or log.last_index. That violates `majority commit`. The follower that truncates its log is following Raft.",
+    ),
+    wrong={
+        "waits_for_majority": "Your rule waits for a majority, so it loses nothing here. What would a leader return if it didn't wait?",
+        "waits_for_one_follower": "Your rule waits for one follower, but the isolated leader can reach none. How can it commit alone?",
+        "assumes_leader_position": "You use a fixed position in `matches`. Is the leader always at that position?",
+        "waits_for_all_replicas": "The smallest match index is what *all* servers have. This leader should wait for no follower.",
+        "commits_too_little": "The leader has seven entries, but your rule committed fewer. Where does its log end?",
+        "commits_beyond_log": "That index is beyond the end of the leader's log. What is the last entry that it can commit?",
+        "wrong_return_type": "Return an int: the index of the last committed entry.",
+        "blames_vote_rule": "n1 led term 2 and another server led term 3, so no server voted twice. What did n1 do before any follower replied?",
+        "blames_term_rule": "The lost entry was from n1's own term, so that rule held. What else does a commit require?",
+        "blames_log_matching": "No follower appended after a conflicting entry; n1 truncated its log first. Which servers had the entry when it was acked?",
+        "blames_truncation": "If n1 kept its entry, the replicas would disagree at index 4. What went wrong earlier?",
+    },
+    compare="One solution takes the highest match index; the other ignores `matches`. Without faults, both are faster than Raft's rule and lose nothing.",
+)
+def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+    """Check the rule on fixed inputs and in an isolated leader, then grade the diagnosis."""
+    at_append, violated = learner
+    failure = _check_fixed_inputs(at_append)
+    if failure is not None:
+        return failure
+    trace: tuple[str, ...] = ()
+    first = 0
+    diagram: DeferredDiagram | None = None
+    for seed in seeds:
+        trial = try_rule(at_append, seed)
+        if not trial.has_lost_writes:
+            return not_yet(
+                f"the put at the isolated leader was {trial.put_outcome}, and no acked write was lost",
+                "a rule that loses an acked write",
+                seed=seed,
+                hint="waits_for_majority",
+                trace=trial.lines(),
+                diagram=trial.draw,
+            )
+        trace, first = trace or tuple(trial.lines()), first or seed
+        diagram = diagram or trial.draw
+    verdict = grade_quiz(violated, _QUESTIONS, "violated", "")
+    if verdict.status is not VerdictStatus.PASS:
+        return replace(verdict, seed=first, trace=trace, diagram=diagram)
+    lost = next(line for line in trace if line.startswith("lost"))
+    return passed(
+        f"data loss with every seed, first with seed {first}: {lost.partition(', and')[0]}",
+        diagram=diagram,
+    )
+
+
+def _check_fixed_inputs(rule: Rule) -> Verdict | None:
+    """Call the rule directly, for a leader with 7 entries in the middle of `matches`."""
+    required = "7: the leader's last index, without waiting for followers"
+    for others in ((3, 3, 3, 3), (7, 3, 3, 3), (7, 7, 3, 3)):
+        matches = (*others[:2], 7, *others[2:])
+        actual = from_numpy(rule(matches, _LOG, _TERM, _COMMIT))
+        if type(actual) is int and actual == _LOG.last_index:
+            if others == (3, 3, 3, 3):
+                return None
+            hint = "waits_for_one_follower" if others == (7, 3, 3, 3) else "waits_for_majority"
+            if (
+                hint == "waits_for_one_follower"
+                and rule((3, 7, 7, 3, 3), _LOG, _TERM, _COMMIT) != actual
+            ):
+                hint = "assumes_leader_position"
+            observed = f"with {matches} it commits {actual}, with (3, 3, 7, 3, 3) only {_COMMIT}"
+            return not_yet(observed, required, hint=hint)
+        if type(actual) is not int:
+            return not_yet(
+                f"at_append({matches}, …) returned {short_repr(actual)}",
+                "a number",
+                hint="wrong_return_type",
+            )
+        if actual > _LOG.last_index:
+            return not_yet(
+                f"at_append({matches}, …) returned {actual} for a log of 7",
+                required,
+                hint="commits_beyond_log",
+            )
+    uses_minimum = rule((7, 5, 5, 5, 5), _LOG, _TERM, _COMMIT) == 5 and (
+        rule((7, 6, 6, 6, 4), _LOG, _TERM, _COMMIT) == 4
+    )
+    return not_yet(
+        f"at_append((7, 7, 7, 3, 3), …) returned {actual}",
+        required,
+        hint="waits_for_all_replicas" if uses_minimum else "commits_too_little",
+    )
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution(part="at_append", approach="the_longest")
+def at_append_highest_match_index(matches, log, term, commit):
+    """Commit the highest match index, which is the leader's."""
+    return max(commit, *matches)
+
+
+violated_longest = solution(
+    {"broken": "majority commit", "truncation": "right"}, part="violated", approach="the_longest"
+)
+
+
+@solution(part="at_append", approach="own_log")
+def at_append_own_log(matches, log, term, commit):
+    """Commit the leader's whole log."""
+    return log.last_index
+
+
+violated_own_log = solution(
+    {"broken": "majority commit", "truncation": "right"}, part="violated", approach="own_log"
+)
+
+
+# Wrong answers, which test the check.
+
+
+@wrong_answer(hint="waits_for_majority", part="at_append")
+def at_append_waits_for_majority(matches, log, term, commit):
+    return sorted(matches, reverse=True)[len(matches) // 2]
+
+
+@wrong_answer(hint="waits_for_one_follower", part="at_append")
+def at_append_waits_for_one_follower(matches, log, term, commit):
+    return sorted(matches, reverse=True)[1]
+
+
+@wrong_answer(hint="assumes_leader_position", part="at_append")
+def at_append_assumes_leader_is_listed_first(matches, log, term, commit):
+    return matches[0]
+
+
+@wrong_answer(hint="waits_for_all_replicas", part="at_append")
+def at_append_requires_all_voters(matches, log, term, commit):
+    return max(commit, min(matches))
+
+
+@wrong_answer(hint="commits_too_little", part="at_append")
+def at_append_never_commits(matches, log, term, commit):
+    return commit
+
+
+@wrong_answer(hint="commits_beyond_log", part="at_append")
+def at_append_commits_beyond_log(matches, log, term, commit):
+    return log.last_index + 1
+
+
+@wrong_answer(hint="commits_too_little", part="at_append")
+def at_append_returns_voter_count(matches, log, term, commit):
+    return len(matches)
+
+
+@wrong_answer(hint="wrong_return_type", part="at_append")
+def at_append_returns_list(matches, log, term, commit):
+    return matches
+
+
+@wrong_answer(hint="error", part="at_append")
+def at_append_calls_property(matches, log, term, commit):
+    return log.last_index()
+
+
+violated_two_voted = wrong_answer(
+    {"broken": "one vote per term", "truncation": "right"}, hint="blames_vote_rule", part="violated"
+)
+violated_earlier_term = wrong_answer(
+    {"broken": "own-term commit", "truncation": "right"}, hint="blames_term_rule", part="violated"
+)
+violated_no_match = wrong_answer(
+    {"broken": "log matching", "truncation": "right"},
+    hint="blames_log_matching",
+    part="violated",
+)
+violated_kept = wrong_answer(
+    {"broken": "majority commit", "truncation": "wrong"},
+    hint="blames_truncation",
+    part="violated",
+)

@@ -1,0 +1,546 @@
+"""06b: retry a write until its outcome is known, without storing it twice.
+
+Each seed partitions five servers in one of two ways: either the minority's entries are
+truncated, or the old leader is reelected and commits an update that had timed out. The
+learner's function runs on several keys from both sides, sometimes against a rival writer. Its
+results are compared with the final log.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from random import Random
+from typing import Any
+
+import nats.errors
+from msgspec import Struct
+from nats.aio.client import Client
+from nats.errors import TimeoutError as NoAnswerError
+from nats.js.errors import KeyWrongLastSequenceError, NoStreamResponseError
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import build_strip_entry, defer_strip
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.limits import SECOND_NS
+from kvcore.player.call_text import describe
+from kvcore.sim.faults.operations import BucketEntry
+from kvcore.sim.network.exchange_recorder import Exchange, ExchangeRecorder
+from kvcore.sim.network.request_gate import RequestGate, get_transport
+from kvcore.verify.history import check_history
+from kvcourse.exercises.lesson06_partitions.scenarios import (
+    BUCKET,
+    HISTORY,
+    SERVERS_COUNT,
+    PartitionScenario,
+    entries_of,
+)
+
+MAX_REQUESTS = 300
+CALL_SECONDS = 10.0
+TIMEOUT_SECONDS = 0.5
+_POLL_SECONDS = 0.002
+
+
+class StoreOnceCall(Struct):
+    """The arguments, requests and result of one `store_once` call."""
+
+    server: str
+    key: str
+    revision: int = 0
+    number: int = 0
+    result: object = None
+    error: Exception | None = None
+    exchanges: list[Exchange] = []
+
+    @property
+    def value(self) -> bytes:
+        """A value that is unique to this call."""
+        return f"by {self.server}, {self.key}".encode()
+
+
+@exercise(
+    "06b",
+    names=("store_once",),
+    seeds=2,
+    hints=(
+        "Both a request and its retry may arrive. What would make the second one harmless?",
+        "Retry with the same revision: at most one such update can succeed. After a rejection, check whose value follows that revision. It may be yours.",
+        "In a loop, return update(key, value, last=revision). On TimeoutError or NoStreamResponseError, sleep 0.2 s and retry. On KeyWrongLastSequenceError, return your value's revision from entries_of(kv, key), or None.",
+    ),
+    wrong={
+        "unconditional_retry": "A put that timed out may still be stored, and a put is unconditional. What can it overwrite, and how often can your value end up in the log?",
+        "retries_on_new_revision": "You retried with the latest revision. That entry may be your own late write, or another writer's value that you then overwrite.",
+        "treats_timeout_as_failure": "A timeout means only that the client stopped waiting. What can the leader still do with the request?",
+        "forgets_earlier_timeout": "'No response from stream' means that *this* request was not accepted. What about the earlier one that timed out?",
+        "overlooks_own_write": "The rejection means that the key was written after `revision`. Could that have been your own earlier request?",
+        "checks_only_newest": "Your value is not the newest one. Was it stored, and then replaced by another?",
+        "assumes_success": "You returned a revision, but your value was never stored. Which reply confirmed the write?",
+        "wrong_return_value": "Return the revision of your value as an int, or None.",
+        "gives_up_early": "No other client wrote, and the partition healed a few seconds later. What would another retry with the same revision have done?",
+        "error_not_caught": "An exception doesn't tell the caller whether the value is stored. Which exceptions call for a retry?",
+        "no_backoff": "You sent hundreds of requests during the partition. How could you back off between attempts?",
+        "never_returns": "The partition healed after a few seconds, but your call never returned. What ends your loop?",
+    },
+    compare="One solution reads the history only after a rejection; the other reads it before every attempt. Both reuse the revision, which makes the retry idempotent.",
+)
+def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+    """Run one partition scenario per seed. Even seeds commit an update after its timeout."""
+    calls = late = 0
+    for seed in seeds:
+        result = in_simulation(_run_scenario, learner, seed=seed, servers=SERVERS_COUNT)
+        if isinstance(result, Verdict):
+            return result
+        calls, late = calls + result[0], late + result[1]
+    return passed(f"{calls} calls across partitions, {late} of them stored after a timeout")
+
+
+async def _run_scenario(
+    cluster: BaseCluster, store_once: Any, seed: int
+) -> Verdict | tuple[int, int]:
+    scenario = await PartitionScenario.open(cluster)
+    rng = Random(seed)
+    calls = [
+        StoreOnceCall("n1", "alone"),
+        StoreOnceCall("n1", "rival"),
+        StoreOnceCall("n2", "beside"),
+        StoreOnceCall("n4", "across"),
+    ]
+    admin, rival = await scenario.connect("n4"), await scenario.connect("n3", timeout=0.1)
+    handles = [await scenario.connect(call.server, timeout=TIMEOUT_SECONDS) for call in calls]
+    for call in calls:
+        await scenario.put(admin, "keeper", f"first {call.key}".encode(), key=call.key)
+        call.revision = scenario.history.operations[-1].revision
+    inject_partition = _force_late_commit if seed % 2 == 0 else _isolate_leader
+    work = [
+        asyncio.ensure_future(_record_call(scenario, store_once, call, kv, rng.uniform(0.0, 0.2)))
+        for call, kv in zip(calls, handles, strict=True)
+    ]
+    await inject_partition(scenario, rival)
+    await asyncio.gather(*work)
+    calls += [
+        await _race_with_rival(scenario, store_once, rival, key)
+        for key in ("overtaken", "replaced")
+    ]
+    await asyncio.sleep(1)
+    log = await scenario.read_log()
+    for call in calls:
+        verdict = _check_call(scenario, call, log, seed)
+        if verdict is not None:
+            return verdict
+    return len(calls), sum(_is_late(call, log) for call in calls)
+
+
+async def _isolate_leader(scenario: PartitionScenario, rival: KeyValue) -> None:
+    """Isolate the leader and one follower while a rival writes on the majority side."""
+    await scenario.cluster.partition(["n1", "n2"])
+    await asyncio.sleep(2)
+    await asyncio.gather(*(_put_until_acked(scenario, rival, key) for key in ("rival", "beside")))
+    await asyncio.sleep(1)
+    await scenario.cluster.heal()
+
+
+async def _force_late_commit(scenario: PartitionScenario, rival: KeyValue) -> None:
+    """Leave no majority, then reconnect n1 to two servers so that only n1 can be elected."""
+    await scenario.cluster.partition(["n1"], ["n2", "n3"], ["n4", "n5"])
+    await asyncio.sleep(2)
+    await scenario.cluster.partition(["n1", "n2", "n3"], ["n4", "n5"])
+    await asyncio.gather(*(_put_until_acked(scenario, rival, key) for key in ("rival", "beside")))
+    await asyncio.sleep(1)
+    await scenario.cluster.heal()
+
+
+async def _race_with_rival(
+    scenario: PartitionScenario, store_once: Any, rival: KeyValue, key: str
+) -> StoreOnceCall:
+    """Let a rival write just before the learner's first write arrives, on a healthy network.
+
+    For the key "replaced", the rival writes just after it, and the learner's ack arrives late.
+    """
+    kv = await scenario.connect("n5", timeout=TIMEOUT_SECONDS)
+    await _put_until_acked(scenario, rival, key)
+    call = StoreOnceCall("n5", key, (await entries_of(kv, key))[-1].revision or 0)
+    write = f"$KV.{BUCKET}.{key} ".encode()
+    connection = get_transport(kv._js._nc)
+    with RequestGate(kv._js._nc) as gate:
+        work = asyncio.ensure_future(_record_call(scenario, store_once, call, kv, 0))
+        while not work.done() and write not in gate.head:
+            if gate.has_request:
+                gate.deliver_next()
+            await asyncio.sleep(_POLL_SECONDS)
+        if key == "replaced" and gate.has_request:
+            connection.pause_reading()
+            gate.deliver_next()
+            await asyncio.sleep(TIMEOUT_SECONDS / 2)
+        await _put_until_acked(scenario, rival, key)
+    await asyncio.sleep(TIMEOUT_SECONDS)
+    connection.resume_reading()
+    await work
+    return call
+
+
+async def _put_until_acked(scenario: PartitionScenario, kv: KeyValue, key: str) -> None:
+    """Retry a rival's put, with a new value each time, until it is acked."""
+    for number in range(100):
+        value = f"rival {len(scenario.history.operations)}.{number}".encode()
+        if await scenario.put(kv, "rival", value, key=key) == "acked":
+            return
+        await asyncio.sleep(0.03)
+
+
+async def _record_call(
+    scenario: PartitionScenario, store_once: Any, call: StoreOnceCall, kv: KeyValue, wait: float
+) -> None:
+    await asyncio.sleep(wait)
+    client: Client = kv._js._nc
+    wire = ExchangeRecorder({call.server: client})
+    history = scenario.history
+    call.number = history.begin(
+        f"you at {call.server}", "update", call.key, call.value, call.revision, scenario.now
+    )
+    arguments = (kv, call.key, call.value, call.revision)
+    try:
+        call.result = await _limit_requests(
+            call_answer(store_once, *arguments, seconds=CALL_SECONDS), wire
+        )
+    except (nats.errors.Error, TimeoutError) as error:
+        call.error = error
+    call.exchanges = list(wire.exchanges)
+    if type(call.result) is int:
+        history.ok(call.number, scenario.now, call.result)
+    elif call.error is None:
+        history.refused(call.number, scenario.now, "None")
+    else:
+        history.unknown(call.number, type(call.error).__name__)
+
+
+async def _limit_requests(work: Any, wire: ExchangeRecorder) -> object:
+    """Await `work`; cancel it and raise TimeoutError once it has sent `MAX_REQUESTS`."""
+    task = asyncio.ensure_future(work)
+    while not task.done() and len(wire.exchanges) < MAX_REQUESTS:
+        await asyncio.wait([task], timeout=0.05)
+    if not task.done():
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+        raise TimeoutError("too many requests")
+    return task.result()
+
+
+def _check_call(
+    scenario: PartitionScenario, call: StoreOnceCall, log: list[BucketEntry], seed: int
+) -> Verdict | None:
+    """Return a failing verdict if the call's result or effect is wrong, otherwise None."""
+    stored_revisions = [entry.revision for entry in log if entry.value == call.value]
+    later_entries = [
+        entry for entry in log if entry.key == call.key and entry.revision > call.revision
+    ]
+    violations = [
+        violation
+        for violation in check_history(scenario.history, log, kept=HISTORY)
+        if _involves_key(violation, call)
+    ]
+    hint = _choose_hint(call, stored_revisions, later_entries, is_wrong=bool(violations))
+    if hint is None:
+        return None
+    result = type(call.error).__name__ if call.error else short_repr(call.result)
+    stored = (
+        f"stored at {', '.join(map(str, stored_revisions))}" if stored_revisions else "not stored"
+    )
+    steps = [
+        _describe_exchange(exchange)
+        for exchange in call.exchanges
+        if "CONSUMER" not in exchange.subject
+    ]
+    entries = [build_strip_entry(e.revision, e.key, e.value) for e in log if e.key == call.key]
+    return not_yet(
+        f"store_once at {call.server} after revision {call.revision} gave {result}; the value was {stored}",
+        "stored at most once, directly after that revision, with a matching return value",
+        seed=seed,
+        hint=hint,
+        trace=[
+            f"you are a client of {call.server}; {call.key} is at revision {call.revision}",
+            *(f"  {step}" for step in steps[:24]),
+            f"the log of {call.key} after the heal:",
+            *(
+                f"  {entry.revision}  {entry.value.decode()}"
+                for entry in log
+                if entry.key == call.key
+            ),
+            *(line for violation in violations for line in str(violation).splitlines()),
+        ],
+        diagram=defer_strip(
+            entries, f"The entries of the key {call.key!r} after the partition healed"
+        ),
+    )
+
+
+def _describe_exchange(exchange: Exchange) -> str:
+    """Describe a request and its reply, marking a reply that arrived after the timeout."""
+    call = describe(exchange)
+    if (
+        exchange.received is None
+        or exchange.received - exchange.sent <= TIMEOUT_SECONDS * SECOND_NS
+    ):
+        return call.text
+    return f"{call.client} {call.request}: timeout (later: {call.answer})"
+
+
+def _involves_key(violation: Any, call: StoreOnceCall) -> bool:
+    return any(operation.key == call.key for operation in violation.operations)
+
+
+def _choose_hint(
+    call: StoreOnceCall,
+    stored_revisions: list[int],
+    later_entries: list[BucketEntry],
+    *,
+    is_wrong: bool,
+) -> str | None:
+    """Return the hint key for an incorrect call, or None for a correct one."""
+    is_next_entry = bool(stored_revisions) and later_entries[0].revision == stored_revisions[0]
+    if len(stored_revisions) > 1 or (stored_revisions and not is_next_entry):
+        return "unconditional_retry" if _has_put(call) else "retries_on_new_revision"
+    if call.error is not None:
+        if "too many requests" in str(call.error):
+            return "no_backoff"
+        return "error_not_caught" if isinstance(call.error, nats.errors.Error) else "never_returns"
+    if call.result is not None and type(call.result) is not int:
+        return "wrong_return_value"
+    if call.result is None:
+        return _choose_hint_for_none(call, later_entries, is_stored=bool(stored_revisions))
+    if not stored_revisions:
+        return "assumes_success"
+    return "wrong_return_value" if call.result != stored_revisions[0] or is_wrong else None
+
+
+def _choose_hint_for_none(
+    call: StoreOnceCall, later_entries: list[BucketEntry], *, is_stored: bool
+) -> str | None:
+    """Return the hint key for a call that returned None, or None if that was justified."""
+    answers = [describe(exchange) for exchange in call.exchanges]
+    has_read = any("CONSUMER" in e.subject or ".GET." in e.subject for e in call.exchanges)
+    is_rejected = any("wrong last" in reply.answer for reply in answers)
+    if not is_stored and later_entries and (has_read or is_rejected):
+        return None
+    if has_read:
+        return "checks_only_newest" if is_stored else "gives_up_early"
+    if is_rejected:
+        return "overlooks_own_write"
+    if not answers or answers[-1].outcome == "unknown":
+        return "treats_timeout_as_failure"
+    return (
+        "forgets_earlier_timeout"
+        if any(reply.outcome == "unknown" for reply in answers)
+        else "gives_up_early"
+    )
+
+
+def _has_put(call: StoreOnceCall) -> bool:
+    subject = f"$KV.{BUCKET}.{call.key}"
+    return any(
+        exchange.subject == subject and b"Expected-Last-Subject" not in exchange.headers
+        for exchange in call.exchanges
+    )
+
+
+def _is_late(call: StoreOnceCall, log: list[BucketEntry]) -> bool:
+    """Return whether the value was stored although one of the call's requests timed out."""
+    timed_out = any(describe(exchange).outcome == "unknown" for exchange in call.exchanges)
+    return timed_out and any(entry.value == call.value for entry in log)
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+async def store_once_read_after_rejection(kv, key, value, revision):
+    """Retry the same update, and read the history after a rejection."""
+    while True:
+        try:
+            return await kv.update(key, value, last=revision)
+        except (NoAnswerError, NoStreamResponseError):
+            await asyncio.sleep(0.2)
+        except KeyWrongLastSequenceError:
+            revisions = [e.revision for e in await entries_of(kv, key) if e.value == value]
+            return revisions[0] if revisions else None
+
+
+@solution
+async def store_once_read_before_attempt(kv, key, value, revision):
+    """Read the history before every attempt."""
+    while True:
+        entries = await entries_of(kv, key)
+        for entry in entries:
+            if entry.value == value:
+                return entry.revision
+        if entries[-1].revision != revision:
+            return None
+        try:
+            return await kv.update(key, value, last=revision)
+        except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+            await asyncio.sleep(0.1)
+
+
+# Wrong answers, which test the check.
+
+
+async def _retry_update(
+    kv, key, value, revision, *, errors=(NoAnswerError, NoStreamResponseError), delay=0.2
+):
+    while True:
+        try:
+            return await kv.update(key, value, last=revision)
+        except errors:
+            await asyncio.sleep(delay)
+
+
+async def _find_revision(kv, key, value):
+    entries = await entries_of(kv, key)
+    return next((entry.revision for entry in entries if entry.value == value), None)
+
+
+async def _back_off():
+    await asyncio.sleep(0.2)
+
+
+@wrong_answer(hint="unconditional_retry")
+async def store_once_blind_put(kv, key, value, revision):
+    while True:
+        try:
+            return await kv.put(key, value)
+        except (NoAnswerError, NoStreamResponseError):
+            await _back_off()
+
+
+@wrong_answer(hint="unconditional_retry")
+async def store_once_puts_after_rejection(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision)
+    except KeyWrongLastSequenceError:
+        return await kv.put(key, value)
+
+
+@wrong_answer(hint="unconditional_retry")
+async def store_once_reads_before_each_put(kv, key, value, revision):
+    while True:
+        entries = await entries_of(kv, key)
+        for entry in entries:
+            if entry.value == value:
+                return entry.revision
+        if entries[-1].revision != revision:
+            return None
+        try:
+            return await kv.put(key, value)
+        except (NoAnswerError, NoStreamResponseError):
+            await _back_off()
+
+
+@wrong_answer(hint="retries_on_new_revision")
+async def store_once_refreshes_revision(kv, key, value, revision):
+    while True:
+        try:
+            return await _retry_update(kv, key, value, revision)
+        except KeyWrongLastSequenceError:
+            revision = (await kv.get(key)).revision
+
+
+@wrong_answer(hint="retries_on_new_revision")
+async def store_once_refreshes_after_rejection(kv, key, value, revision):
+    while True:
+        try:
+            return await kv.update(key, value, last=revision)
+        except (NoAnswerError, NoStreamResponseError):
+            await _back_off()
+            revision = (await entries_of(kv, key))[-1].revision
+        except KeyWrongLastSequenceError as error:
+            revision = int(str(error).rpartition(" ")[2])
+
+
+@wrong_answer(hint="treats_timeout_as_failure")
+async def store_once_treats_timeout_as_failure(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision, errors=NoStreamResponseError)
+    except (NoAnswerError, KeyWrongLastSequenceError):
+        return None
+
+
+@wrong_answer(hint="forgets_earlier_timeout")
+async def store_once_treats_no_responders_as_failure(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision, errors=NoAnswerError)
+    except (NoStreamResponseError, KeyWrongLastSequenceError):
+        return None
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def store_once_ignores_own_write(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="checks_only_newest")
+async def store_once_checks_only_latest_entry(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision, delay=3)
+    except KeyWrongLastSequenceError:
+        entry = (await entries_of(kv, key))[-1]
+        return entry.revision if entry.value == value else None
+
+
+@wrong_answer(hint="checks_only_newest")
+async def store_once_checks_latest_entry_after_timeout(kv, key, value, revision):
+    while True:
+        try:
+            return await kv.update(key, value, last=revision)
+        except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+            await _back_off()
+            newest = (await entries_of(kv, key))[-1]
+            if newest.revision != revision:
+                return newest.revision if newest.value == value else None
+
+
+@wrong_answer(hint="assumes_success")
+async def store_once_assumes_success_after_error(kv, key, value, revision):
+    try:
+        return await kv.update(key, value, last=revision)
+    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+        return revision + 1
+
+
+@wrong_answer(hint="wrong_return_value")
+async def store_once_returns_bool(kv, key, value, revision):
+    return bool(await store_once_read_after_rejection(kv, key, value, revision))
+
+
+@wrong_answer(hint="gives_up_early")
+async def store_once_gives_up_after_read(kv, key, value, revision):
+    try:
+        return await kv.update(key, value, last=revision)
+    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+        return await _find_revision(kv, key, value)
+
+
+@wrong_answer(hint="error_not_caught")
+async def store_once_propagates_errors(kv, key, value, revision):
+    return await kv.update(key, value, last=revision)
+
+
+@wrong_answer(hint="no_backoff")
+async def store_once_without_backoff(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision, delay=0)
+    except KeyWrongLastSequenceError:
+        return await _find_revision(kv, key, value)
+
+
+@wrong_answer(hint="never_returns")
+async def store_once_waits_forever(kv, key, value, revision):
+    try:
+        return await kv.update(key, value, last=revision)
+    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+        while value not in [entry.value for entry in await entries_of(kv, key)]:
+            await asyncio.sleep(1)

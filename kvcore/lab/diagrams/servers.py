@@ -1,0 +1,96 @@
+"""Draw a status card for each server of a simulated cluster."""
+
+from msgspec.structs import replace
+
+from kvcore.cluster import BaseCluster
+from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.node.node import Node
+from kvcore.sim.errors import NotSupportedError
+from kvcore.sim.hosts.host import HostState
+from kvcore.viz.figure import Picture
+from kvcore.viz.replay import servers_at, sides_of
+from kvcore.viz.servercard import RoleLabel, ServerState, state_cards
+
+_last_seen: dict[str, ServerState] = {}  # shown while a server is down
+
+
+def require_simulated(cluster: BaseCluster, bucket: str, function: str) -> SimulatedCluster:
+    """Return the cluster, or raise an error that says why `function` cannot draw the bucket."""
+    if not isinstance(cluster, SimulatedCluster):
+        raise NotSupportedError(f"{function}() reads the simulator's trace. Use Cluster.sim().")
+    groups = (record.fields.get("group") for record in cluster.simulation.records)
+    if not cluster.views(bucket) and group_name(bucket) not in groups:  # its servers may be down
+        raise ValueError(f"There is no bucket {bucket!r}.")
+    return cluster
+
+
+def server_cards(cluster: SimulatedCluster, bucket: str = "") -> Picture:
+    """Draw a card for each server's replica of a bucket (by default, of the meta group).
+
+    A server that is down shows its last known state.
+    """
+    return state_cards(group_servers(cluster, bucket), partition=_find_partition(cluster))
+
+
+def group_servers(cluster: SimulatedCluster, bucket: str = "") -> tuple[ServerState, ...]:
+    """Return the state of each server's replica of a bucket."""
+    simulation = cluster.simulation
+    group = group_name(bucket)
+    names = tuple(simulation.hosts)
+    if len(names) == 1:
+        return tuple(
+            _build_standalone_card(f"{simulation.seed}/{name}", name, cluster) for name in names
+        )
+    records = simulation.records.without_messages()
+    traced = servers_at(records, group, at=simulation.now, servers=names)
+    cards = []
+    for card in traced:
+        state = simulation.hosts[card.name].state
+        is_down, status_label = (
+            state in (HostState.CRASHED, HostState.POWERED_OFF),
+            _label_status(state),
+        )
+        node = simulation.hosts[card.name].node
+        replica = node.groups.get(group) if isinstance(node, Node) else None
+        updated = replace(card, down=is_down, status=status_label)
+        if replica is not None:
+            role: RoleLabel = "leader" if replica.is_leader else card.role
+            updated = replace(updated, term=replica.term, engine=replica.engine, role=role)
+        elif card.term == 0 and card.log_end == 0:
+            updated = replace(updated, role="no replica", voted_for=None)
+        cards.append(updated)
+    return tuple(cards)
+
+
+def _find_partition(cluster: SimulatedCluster) -> tuple[tuple[str, ...], ...]:
+    """Return the sides of the current network partition, or () if there is none."""
+    sides: tuple[tuple[str, ...], ...] = ()
+    for record in cluster.simulation.records.without_messages():
+        if record.kind in ("partition", "heal"):
+            sides = sides_of(record)
+    return sides
+
+
+def group_name(bucket: str) -> str:
+    """Return the name of a bucket's Raft group, or of the meta group if `bucket` is empty."""
+    return f"KV_{bucket}" if bucket else "_meta_"
+
+
+def _build_standalone_card(cache_key: str, name: str, cluster: SimulatedCluster) -> ServerState:
+    host = cluster.simulation.hosts[name]
+    node, status_label = host.node, _label_status(host.state)
+    if isinstance(node, Node):
+        end, committed = node.log_end, node.committed
+        role: RoleLabel = "leader" if node.is_leading else "candidate"
+        card = ServerState(name, role, node.term, end, committed, "file", end - committed)
+        _last_seen[cache_key] = card
+        return replace(card, status=status_label)
+    last = _last_seen.get(cache_key, ServerState(name))
+    return ServerState(
+        name, "follower", last.term, last.log_end, last.commit, down=True, status=status_label
+    )
+
+
+def _label_status(state: HostState) -> str:
+    """Return the label of a server that is not running, or "" if it is up."""
+    return "" if state is HostState.UP else "down" if state is HostState.CRASHED else state.value

@@ -1,0 +1,110 @@
+"""The clients' calls in a timeline."""
+
+import asyncio
+
+import pytest
+from nats.errors import TimeoutError as NatsTimeoutError
+from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
+
+from kvcore.cluster import Cluster, NotSupportedError, run_isolated
+from kvcore.lab import logs, stream, timeline
+from kvcore.player.call_text import describe
+
+
+async def create_bucket(cluster, name="c"):
+    return (
+        await (await cluster.connect(name="A")).jetstream().create_key_value(bucket=name, history=5)
+    )
+
+
+def draw(script):
+    """Run a script on one client, and return its described calls and their timeline."""
+
+    async def main(cluster):
+        kv, other = await create_bucket(cluster), await create_bucket(cluster, "other")
+        began = cluster.time()
+        await script(kv)
+        requests = [
+            each
+            for each in cluster.simulation.requests()
+            if each.sent >= cluster.to_timestamp(began)
+        ]
+        await other.put("k", b"not drawn")
+        await stream(cluster, "c")  # nor are its requests
+        return list(map(describe, requests)), timeline(cluster, "c", since=began, title="calls")
+
+    return run_isolated(main, seed=1)
+
+
+async def run_key_lifecycle(kv):
+    await kv.put("k", b"5")
+    await kv.get("k")
+    await kv.update("k", b"6", last=1)
+    with pytest.raises(KeyWrongLastSequenceError):
+        await kv.update("k", b"7", last=1)
+    with pytest.raises(KeyNotFoundError):
+        await kv.get("none")
+    await kv.delete("k")
+    with pytest.raises(KeyNotFoundError):
+        await kv.get("k")
+    await kv.create("new", b"")
+    await kv.get("k", revision=1)
+
+
+def test_describes_each_operation():
+    calls, _ = draw(run_key_lifecycle)
+    assert [call.text for call in calls] == [
+        "A puts k=5: stored as revision 1",
+        "A reads k: 5, revision 1",
+        "A updates k to 6 if it is still #1: stored as revision 2",
+        "A updates k to 7 if it is still #1: rejected, wrong last sequence: 2",
+        "A reads none: no such key",
+        "A deletes k: stored as revision 3",
+        "A reads k: a tombstone, revision 3",
+        "A creates new=: stored as revision 4",
+        "A reads #1: 5, revision 1",
+    ]
+    assert [call.outcome for call in calls].count("failed") == 2
+
+
+def test_diagram_has_one_row_per_call():
+    calls, picture = draw(run_key_lifecycle)
+    assert [row[1] for row in picture.table.rows] == [call.label for call in calls]
+    assert picture.alt.startswith("calls: lanes A, n1.")
+
+
+def test_reply_after_the_end_is_not_drawn():
+    async def main(cluster):
+        kv, began = await create_bucket(cluster), cluster.time()
+        await cluster.pause("n1")
+        with pytest.raises(NatsTimeoutError):
+            await kv.put("k", b"5")
+        resumed = cluster.time()
+        await cluster.resume("n1")
+        await asyncio.sleep(1)
+        return [timeline(cluster, "c", since=began, until=end) for end in (resumed, None)]
+
+    early, late = run_isolated(main, seed=1)
+    assert "A put 5 ?" in early.alt
+    assert "A put 5 → rev 1" in late.alt
+
+
+def test_pictures_explain_what_they_cannot_draw():
+    async def main(cluster):
+        await create_bucket(cluster)
+        with pytest.raises(ValueError, match="no bucket 'd'"):
+            timeline(cluster, "d", since=0)
+        with pytest.raises(ValueError, match="earlier than"):
+            timeline(cluster, "c", since=cluster.time(), until=0)
+        with pytest.raises(ValueError, match="only one replica"):
+            logs(cluster, "c")
+        with pytest.raises(ValueError, match="Name the bucket"):
+            logs(cluster)
+
+    run_isolated(main, seed=1, servers=3)
+    external = Cluster.nats("nats://127.0.0.1:1")
+    try:
+        with pytest.raises(NotSupportedError, match=r"logs\(\) reads the simulator's trace"):
+            logs(external, "c")
+    finally:
+        external.close()
