@@ -99,7 +99,7 @@ def reset_lesson(lesson: Path, folder: Path) -> Path:
     """Replace the learner's copy of a lesson with a clean one, and return the backup's path."""
     target = folder / locate(lesson)
     backup = move_to_backup(target)
-    target.with_suffix(".new.ipynb").unlink(missing_ok=True)
+    _remove_update(target.with_suffix(".new.ipynb"), _hash_content(lesson))
     _copy_without_outputs(lesson, target)
     return backup
 
@@ -135,8 +135,16 @@ def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | N
         _copy_without_outputs(source, target)
         return f"{target}: updated (you had not edited it)"
     update = target.with_suffix(f".new{target.suffix}")
+    _remove_update(update, copied_hash)
     _copy_without_outputs(source, update)
     return f"{target}: kept your edits; the updated version is {update.name}"
+
+
+def _remove_update(update: Path, unedited_hash: str | None) -> None:
+    """Delete a `.new` file, or back it up if the learner has worked in it."""
+    if update.exists() and _hash_content(update) != unedited_hash:
+        move_to_backup(update)
+    update.unlink(missing_ok=True)
 
 
 def _hash_content(path: Path) -> str:

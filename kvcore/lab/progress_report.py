@@ -1,5 +1,7 @@
 """Report the learner's progress through the course or through one lesson."""
 
+from pathlib import Path
+
 from kvcore import lessons
 from kvcore.cluster.notebook import running_ipython
 from kvcore.lab import progress_file
@@ -103,7 +105,8 @@ def _link_lesson(lesson: str) -> str:
     """Return a Markdown link to the learner's copy of a lesson, or its number if there is none."""
     for path in lessons.lessons(progress_file.NOTEBOOK_FOLDER):
         if lessons.number(path) == lesson and path.suffixes == [".ipynb"]:  # not a backup
-            return f"[{path.stem}]({lessons.locate(path)})"
+            up = "../" if Path.cwd().name == lessons.EXTRAS else ""
+            return f"[{path.stem}]({up}{lessons.locate(path)})"
     return f"lesson {lesson}"
 
 

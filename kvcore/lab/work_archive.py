@@ -13,7 +13,7 @@ _PROGRESS = "progress.json"
 
 
 def pack_work(archive: str = ARCHIVE) -> None:
-    """Save this folder's notebooks, Python files and progress to a ZIP archive in the folder.
+    """Save your notebooks, Python files and progress to a ZIP archive beside the lessons.
 
     Example:
         >>> pack_work()  # writes work.zip
@@ -27,8 +27,8 @@ def pack_work(archive: str = ARCHIVE) -> None:
             packed.write(path, path.relative_to(folder))
         packed.writestr(_PROGRESS, json.dumps(progress_file.export_progress()))
     print_message(
-        f"{archive}: {len(notebooks)} notebooks as last saved, and your progress. Download it from "
-        "the file browser. To continue elsewhere, upload it there and run: "
+        f"{archive}: {len(notebooks)} notebooks as last saved, and your progress. It is beside the "
+        "lessons in the file browser. To continue elsewhere, upload it to the same place and run: "
         "from kvcore.lab import unpack_work; unpack_work()"
     )
 
@@ -39,7 +39,7 @@ def unpack_work(archive: str = ARCHIVE) -> None:
     An existing file with different contents is backed up, for example as `NAME.old-1.ipynb`.
 
     Raises:
-        FileNotFoundError: The archive is not in this notebook's folder.
+        FileNotFoundError: The archive is not beside the lessons.
 
     Example:
         >>> unpack_work()  # reads work.zip

@@ -70,6 +70,10 @@ class KernelConnection {
     if (failed || isForked) player.explain(failed || "");
     if (said) player.appendPython(said);
     if (part) player.extend(part);
+    if (isForked && !failed) {
+      player.showPresent(); // the replayed run numbers its events differently
+      player.draw();
+    }
     if (said && !isForked) {
       player.play();
       this.isSettling = true;

@@ -4,6 +4,7 @@ Diagrams are at most 720 units wide, with a font size of at least 11. Element ID
 the content, so output is deterministic and different diagrams on a page have different IDs.
 """
 
+import re
 import zlib
 from collections.abc import Sequence
 from html import escape
@@ -63,7 +64,7 @@ class Canvas(Struct):
         """Draw one line of text with its baseline at `y`."""
         kind = f' class="{style}"' if style else ""
         geometry = f'x="{x:g}" y="{y:g}"{_format_attributes(attributes)}'
-        self.parts.append(f'<text{kind} {geometry} xml:space="preserve">{escape(text)}</text>')
+        self.parts.append(f'<text{kind} {geometry} xml:space="preserve">{_escape(text)}</text>')
 
     def render(self, height: float, title: str, description: str) -> str:
         """Return the SVG document, with `description` as its alt text."""
@@ -73,8 +74,8 @@ class Canvas(Struct):
         size = f'width="{self.width:g}" height="{height:g}" viewBox="0 0 {self.width:g} {height:g}"'
         return (
             f'<svg xmlns="http://www.w3.org/2000/svg" class="kv" role="img" {names} {size}>'
-            f'<title id="kv-t-{digest}">{escape(title)}</title>'
-            f'<desc id="kv-d-{digest}">{escape(description)}</desc>'
+            f'<title id="kv-t-{digest}">{_escape(title)}</title>'
+            f'<desc id="kv-d-{digest}">{_escape(description)}</desc>'
             f"<style>{stylesheet()}</style>"
             f'<rect class="ground" width="{self.width:g}" height="{height:g}"/>{body}</svg>'
         )
@@ -147,3 +148,8 @@ def wrap(text: str, width: float, character: float = SMALL_CHARACTER) -> list[st
             rest = rest[break_at:].lstrip(" ")
         lines.append(rest)
     return lines
+
+
+def _escape(text: str) -> str:
+    """Escape text for XML, which cannot contain most control characters."""
+    return re.sub(r"[\x00-\x08\x0b\x0c\x0e-\x1f]", "\ufffd", escape(text))

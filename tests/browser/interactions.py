@@ -72,12 +72,6 @@ def _predictions(lesson: str, *names: str) -> tuple[Widget, ...]:
 
 _REVISION = "print((await kv.get('key')).revision)"
 _APART = 'await cluster.partition(["n1"], ["n2"], ["n3"])\nbegan'
-_IS_ACKED = "print(isinstance(await attempt(ann.put('tea', b'11')), int))"
-_UNTIL_ACKED = """
-while not isinstance(await attempt(ann.put('tea', b'11')), int):
-    await asyncio.sleep(0.1)
-print((await ann.get('tea')).value)
-"""
 _LEFT = """
 kv = await (await cluster.connect()).jetstream().key_value("desk")
 print(f"{cluster.servers[0]}, {60 - len(await kv.keys())} lost")
@@ -105,9 +99,14 @@ LESSONS = {
     "06": Lesson(
         (
             *_predictions("06", "cut", "read", "late"),
-            Controls(  # no put succeeds in the minority until the partition heals
-                Click(("server n1", "partition n1 from the others"), "‖", "False\n", _IS_ACKED),
-                Click(("heal the network",), "", "b'11'\n", _UNTIL_ACKED, hidden="‖"),
+            Controls(  # the lesson's instructions
+                Click(
+                    (*["½ s ›"] * 3, "server n1", "fork here", "heal the network"),
+                    "",
+                    "n1 is up .*",
+                    hidden="‖",
+                ),
+                Click(("isolate n1",), "‖", "n1 is up .*"),
             ),
         ),
         again=(

@@ -54,7 +54,7 @@ def partition_run():
         seen.left = asyncio.ensure_future(put(left, "a", b"2"))
         await asyncio.sleep(1.2)
         seen.right = await put(right, "a", b"3")
-        seen.apart = cluster.time()
+        seen.logs_apart = group_logs(cluster, "b")
         seen.cards_apart = server_cards(cluster, "b")
         await cluster.heal()
         await asyncio.sleep(0.5)
@@ -120,9 +120,7 @@ def test_follower_forwards_put_to_leader(partition_run, timeline):
 
 
 def test_minority_write_is_uncommitted_then_truncated(partition_run):
-    apart = {
-        each.name: each for each in group_logs(partition_run.cluster, "b", at=partition_run.apart)
-    }
+    apart = {each.name: each for each in partition_run.logs_apart}
     last = apart[partition_run.old].entries[-1]
     assert last.text == "a=2"
     assert last.index > apart[partition_run.old].commit

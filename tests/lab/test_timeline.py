@@ -1,13 +1,14 @@
 """The clients' calls in a timeline."""
 
 import asyncio
+import xml.etree.ElementTree as ET
 
 import pytest
 from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 
 from kvcore.cluster import Cluster, NotSupportedError, run_isolated
-from kvcore.lab import logs, stream, timeline
+from kvcore.lab import logs, overview, stream, timeline
 from kvcore.player.call_text import describe
 
 
@@ -89,6 +90,11 @@ def test_reply_after_the_end_is_not_drawn():
     assert "A put 5 → rev 1" in late.alt
 
 
+def test_binary_value_gives_well_formed_svg():
+    _, picture = draw(lambda kv: kv.put("k", b"<x>&\x00\xff"))
+    assert ET.fromstring(picture.svg).tag.endswith("svg")
+
+
 def test_pictures_explain_what_they_cannot_draw():
     async def main(cluster):
         await create_bucket(cluster)
@@ -98,6 +104,8 @@ def test_pictures_explain_what_they_cannot_draw():
             timeline(cluster, "c", since=cluster.time(), until=0)
         with pytest.raises(ValueError, match="only one replica"):
             logs(cluster, "c")
+        with pytest.raises(ValueError, match="only one replica"):
+            overview(cluster, "c")
         with pytest.raises(ValueError, match="Name the bucket"):
             logs(cluster)
 

@@ -73,6 +73,25 @@ def test_update_is_saved_next_to_edited_copy_and_reported_once(folders):
     assert copy_lessons(work, course) == []
 
 
+@pytest.mark.parametrize("is_edited", [False, True])
+@pytest.mark.parametrize("action", ["update", "reset"])
+def test_work_in_an_update_is_backed_up(folders, action, is_edited):
+    course, work = folders
+    copy_lessons(work, course)
+    (work / "01_put_get.ipynb").write_text("my answer")
+    (course / "01_put_get.ipynb").write_text("second edition")
+    copy_lessons(work, course)
+    if is_edited:
+        (work / "01_put_get.new.ipynb").write_text("my new answer")
+    if action == "update":
+        (course / "01_put_get.ipynb").write_text("third edition")
+        copy_lessons(work, course)
+    else:
+        reset_lesson(find_lesson("01", course), work)
+    backups = [path.read_text() for path in work.glob("*.new.old-*.ipynb")]
+    assert backups == ["my new answer"] * is_edited
+
+
 def test_an_updated_lesson_replaces_an_untouched_copy(folders):
     course, work = folders
     copy_lessons(work, course)

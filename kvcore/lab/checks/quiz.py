@@ -104,7 +104,7 @@ def grade_quiz(
                 required += ", without quotes"
             return not_yet(f"{key}: {short_repr(value)}", required, score=score)
         if not question.is_right(value):
-            required = question.required or "what the cluster shows when you try it"
+            required = question.required or "another answer for this item; see the hint"
             return not_yet(
                 f"{key}: {short_repr(value)}", required, hint=question.hint_for(value), score=score
             )

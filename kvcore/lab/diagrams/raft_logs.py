@@ -5,7 +5,6 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from kvcore.cluster import BaseCluster
-from kvcore.cluster.base import Time
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.frames import decode_text
 from kvcore.lab.diagrams.servers import group_name, require_simulated
@@ -47,12 +46,8 @@ def logs(
         rows: Sequence[ServerLog] = [read_server_log(cluster, name) for name in cluster.names]
         replicas = [cluster[name] for name in cluster.running]
     else:
-        if not bucket:
-            raise ValueError('Name the bucket, as in logs(cluster, "flags").')
         simulated = require_simulated(cluster, bucket, "logs")
-        rows = [row for row in group_logs(simulated, bucket) if row.entries or row.term]
-        if len(rows) < 2:
-            raise ValueError(f"{bucket!r} has only one replica. Draw it with stream().")
+        rows = _list_replica_logs(simulated, bucket)
         nodes = [host.node for host in simulated.simulation.hosts.values()]
         groups = [node.groups.get(group_name(bucket)) for node in nodes if isinstance(node, Node)]
         replicas = [group.raft for group in groups if group is not None]
@@ -90,17 +85,17 @@ def _label_entry(entry: Entry) -> LogEntry:
     return LogEntry(entry.index, entry.term, label or decode_text(entry.data))
 
 
-def group_logs(
-    cluster: SimulatedCluster, bucket: str, *, at: Time | None = None
-) -> tuple[ServerLog, ...]:
-    """Return each server's Raft log for a bucket, now or at a time from `cluster.time()`."""
+def _list_replica_logs(cluster: SimulatedCluster, bucket: str) -> list[ServerLog]:
+    rows = [row for row in group_logs(cluster, bucket) if row.entries or row.term]
+    if len(rows) < 2:
+        raise ValueError(f"{bucket!r} has only one replica. Draw it with stream().")
+    return rows
+
+
+def group_logs(cluster: SimulatedCluster, bucket: str) -> tuple[ServerLog, ...]:
+    """Return each server's Raft log for a bucket, including truncated entries."""
     simulation = cluster.simulation
-    end = None if at is None else cluster.to_timestamp(at)
-    traced = logs_at(
-        simulation.records, group_name(bucket), at=end, servers=tuple(simulation.hosts)
-    )
-    if at is not None:
-        return traced
+    traced = logs_at(simulation.records, group_name(bucket), servers=tuple(simulation.hosts))
     texts = {(e.index, e.term): e.text for log in traced for e in log.entries if e.text}
     views = {view.server: view for view in simulation.views(group_name(bucket))}
     return tuple(_reconcile_log(log, views.get(log.name), texts) for log in traced)
@@ -137,9 +132,12 @@ def _reconcile_log(
 
 
 def overview(cluster: BaseCluster, bucket: str, *, title: str = "") -> Picture:
-    """Draw the most recently connected client, the servers and their disks.
+    """Draw the most recently connected client, the bucket's servers and their disks.
 
     For real servers the diagram shows only whether they are running, not their disk contents.
+
+    Raises:
+        ValueError: There is no such bucket, or it has only one replica.
 
     Example:
         >>> overview(cluster, "flags")
@@ -150,7 +148,7 @@ def overview(cluster: BaseCluster, bucket: str, *, title: str = "") -> Picture:
         (server.name for server in cluster.servers if server.url.endswith(f"//{url}")), ""
     )
     if isinstance(cluster, SimulatedCluster):
-        rows: Sequence[ServerLog] = group_logs(cluster, bucket)
+        rows = _list_replica_logs(require_simulated(cluster, bucket, "overview"), bucket)
     else:
         down = {server.name: server.status != "up" for server in cluster.servers}
         rows = [ServerLog(name, role="unknown", down=down[name]) for name in down]

@@ -18,6 +18,8 @@ def require_simulated(cluster: BaseCluster, bucket: str, function: str) -> Simul
     """Return the cluster, or raise an error that says why `function` cannot draw the bucket."""
     if not isinstance(cluster, SimulatedCluster):
         raise NotSupportedError(f"{function}() reads the simulator's trace. Use Cluster.sim().")
+    if not bucket:
+        raise ValueError(f'Name the bucket, as in {function}(cluster, "flags").')
     groups = (record.fields.get("group") for record in cluster.simulation.records)
     if not cluster.views(bucket) and group_name(bucket) not in groups:  # its servers may be down
         raise ValueError(f"There is no bucket {bucket!r}.")

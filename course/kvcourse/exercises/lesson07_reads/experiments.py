@@ -3,7 +3,7 @@
 from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.viz.figure import show
 from kvcourse.exercises.lesson07_reads.a_consistency_models import HISTORIES
-from kvcourse.exercises.lesson07_reads.histories import history_diagram
+from kvcourse.exercises.lesson07_reads.histories import PriceCall, history_diagram
 
 
 def _classify_stale_reads(count: int, total: int) -> str:
@@ -16,7 +16,17 @@ OUTCOMES = {
 }
 
 
-def show_histories() -> None:
-    """Draw the six histories of exercise (a) without revealing the answers."""
+_EXAMPLE = (
+    PriceCall("bo", "put", 12, 1, 7),
+    PriceCall("ann", "get", 10, 2, 3),
+    PriceCall("ann", "get", 12, 4.5, 6),
+)
+
+
+def show_histories(*, example: bool = False) -> None:
+    """Draw the six histories of exercise (a) without their answers, or one solved example."""
+    if example:
+        show(history_diagram(_EXAMPLE, title="A slow put and two gets"))
+        return
     for name, calls in HISTORIES.items():
         show(history_diagram(calls, title=name, show_order=False))

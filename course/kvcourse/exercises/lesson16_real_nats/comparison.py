@@ -179,7 +179,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "refused: 10005",
         "made",
         "kvcore does not place replicas on disconnected servers",
-        ("04 buckets",),
+        (),
         _LIVE,
     ),
     Expectation(
@@ -188,7 +188,7 @@ EXPECTATIONS: tuple[Expectation, ...] = (
         "offline",
         "online",
         "nats-server marks a server offline only after more than 40 s without contact",
-        ("04 failures",),
+        (),
         _LIVE,
     ),
     Expectation(
