@@ -87,7 +87,7 @@ def watch_views(
 
     Example:
         >>> views = [WatchView("web server", "web.*", [4, None, 6])]
-        >>> show(watch_views(await bucket_log(js, "flags"), views, title="One watcher"))
+        >>> watch_views((await stream(cluster, "flags")).entries, views, title="One watcher")
     """
     entries = sorted(log, key=lambda entry: entry.revision)
     pitch = min(_MAX_PITCH, (WIDTH - _LEFT - _NAME_WIDTH - 8) / max(len(entries), 1))
