@@ -33,7 +33,7 @@ _FAULT_METHODS = (
     *("crash", "restart", "pause", "resume", "power_cut", "step_down"),
     *("partition", "cut", "heal"),
 )
-_CLOSED = "This cluster is closed. Open a new cluster and call player() again."
+_CLOSED = "This cluster is closed. To control it, run this experiment's cells again."
 _ERRORS = (NatsError, errors.NotSupportedError, OSError, RuntimeError, TimeoutError, ValueError)
 _REWOUND = "Another player has forked this run. Run this cell again to see the new run."
 

@@ -59,7 +59,7 @@ class Lesson:
     """The widget interactions of one lesson."""
 
     widgets: tuple[Widget, ...]
-    again: tuple[str, ...] = ()  # prefixes of cells to rerun because their cluster is closed
+    again: tuple[str, ...] = ()  # text from cells to rerun because their cluster is closed
 
 
 # Steps a recorded run backward and forward.
@@ -71,7 +71,6 @@ def _predictions(lesson: str, *names: str) -> tuple[Widget, ...]:
 
 
 _REVISION = "print((await kv.get('key')).revision)"
-_APART = 'await cluster.partition(["n1"], ["n2"], ["n3"])\nbegan'
 _LEFT = """
 kv = await (await cluster.connect()).jetstream().key_value("desk")
 print(f"{cluster.servers[0]}, {60 - len(await kv.keys())} lost")
@@ -109,11 +108,7 @@ LESSONS = {
                 Click(("isolate n1",), "‖", "n1 is up .*"),
             ),
         ),
-        again=(
-            "cluster = await open_shop()\nann = ",
-            "reconnected = ",
-            "cluster = await cluster.rewind",
-        ),
+        again=("player(",),
     ),
     "07": Lesson((*_predictions("07", "after"), Rerun(), *_predictions("07", "leader"))),
     "08": Lesson(

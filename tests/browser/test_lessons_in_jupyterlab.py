@@ -42,8 +42,8 @@ def test_lesson_runs_and_widgets_work(notebook, themes, lab, screenshots):
     lab.open(locate(notebook))
     lab.run_all()
     assert lab.errors() == []
-    for begins in row.again:
-        lab.run_again(begins)
+    for text in row.again:
+        lab.run_again(text)
     places = lab.widgets()
     assert len(places) == len(row.widgets), "each widget has a row, each row a widget"
     for theme in themes:

@@ -133,7 +133,7 @@ def test_keys_step_from_event_to_event(page):
     page.keyboard.press("f")
     assert "crashes" in now.inner_text()
     page.keyboard.press("e")
-    while "its election timer expired" in now.inner_text() or "replies to" in now.inner_text():
+    while "campaigns early" in now.inner_text() or "replies to" in now.inner_text():
         page.keyboard.press("e")
     elected = now.inner_text()
     assert "becomes leader in term" in elected

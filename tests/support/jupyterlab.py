@@ -54,14 +54,15 @@ class Lab:
         """Run all cells, stopping at the first error."""
         self.js("await app.commands.execute('notebook:run-all-cells');")
 
-    def run_again(self, begins: str) -> None:
-        """Rerun the cell that begins with this text."""
+    def run_again(self, text: str) -> None:
+        """Rerun the first code cell that contains this text."""
         self.js(
-            """const at = cells.findIndex(cell => cell.source.startsWith(given));
+            """const at = cells.findIndex(c => c.cell_type === 'code' && c.source.includes(given));
+            if (at < 0) throw new Error(`no code cell contains ${given}`);
             lesson.content.deselectAll();
             lesson.content.activeCellIndex = at;
             await app.commands.execute('notebook:run-cell');""",
-            begins,
+            text,
         )
 
     def start(self, code: str) -> None:
