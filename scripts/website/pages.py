@@ -63,7 +63,7 @@ def title(lesson: Path) -> str:
 def record_players(lesson: Path, folder: Path) -> dict[str, str]:
     """Run a lesson, save its players, and return their file names by cell ID.
 
-    A lesson without a player cell gets a player for its last cluster, under the ID "".
+    A lesson without a player cell gets a player for its last `cluster`, if any, under the ID "".
     """
     notebook = nbformat.read(lesson, as_version=4)
     players, cells = {}, []
@@ -74,7 +74,7 @@ def record_players(lesson: Path, folder: Path) -> dict[str, str]:
         if cell.cell_type == "code" and re.search(r"^player\(", cell.source, re.MULTILINE):
             players[cell.id] = f"{course.number(lesson)}-{len(players) + 1}.html"
             cells.append(_build_save_cell(_SAVE, folder / players[cell.id]))
-    if not players:
+    if not players and any(re.search(r"^cluster\b", cell.source, re.MULTILINE) for cell in cells):
         players[""] = f"{course.number(lesson)}.html"
         cells.append(_build_save_cell(_SAVE_LAST, folder / players[""]))
     notebook.cells = cells
