@@ -27,6 +27,9 @@ class AdvisoryCollector:
 
     talk: RecordingStreamClient
     events: list[Msg] = field(default_factory=list)
+    # nats-server can drop the advisories of a stream's deletion: it queues them and at once stops
+    # the goroutine that sends them (`stream.stop` and `internalLoop` in server/stream.go).
+    ignores_deletions: bool = False
 
     async def listen(self) -> None:
         async def take(message: Msg) -> None:
@@ -37,6 +40,8 @@ class AdvisoryCollector:
         await self.talk.r.nc.flush()
 
     def _is_ours(self, message: Msg) -> bool:
+        if self.ignores_deletions and ".DELETED." in message.subject:
+            return False
         api_subject = json.loads(message.data).get("subject", message.subject)
         return self.talk.stream in api_subject.split(".")
 
@@ -107,8 +112,9 @@ async def stream_actions(r: Recorder) -> None:
         await collector.record_events(verb, verb != "STREAM.MSG.GET")
     await t.durable("c")
     await collector.record_events("a consumer", 2)
+    collector.ignores_deletions = True
     await t.ask("delete", "STREAM.DELETE.AS")
-    await collector.record_events("the end", 3)
+    await collector.record_events("the end", 1)
     await t.ask("delete again", "STREAM.DELETE.AS")
     await collector.record_events("nothing to delete", 1)
 
@@ -234,7 +240,8 @@ async def a_stream_that_keeps_advisories(r: Recorder) -> None:
     )
     other = RecordingStreamClient(r, "AKX")
     await other.make()
-    await other.ask("delete", "STREAM.DELETE.AKX")
+    changed = {"name": "AKX", "subjects": ["AKX.>"], "description": "d"}
+    await other.ask("update", "STREAM.UPDATE.AKX", changed)
 
     async def kept() -> bool:
         answer = await r.nc.request("$JS.API.STREAM.INFO.AK", b"", timeout=HANG_S)
