@@ -1,6 +1,6 @@
 """Check that this machine is ready for the course."""
 
-from kvcore.doctor import NOTEBOOK_CHECKS
+from kvcore.doctor import NOTEBOOK_CHECKS, Finding
 from kvcore.lab.checks.feedback import print_message
 from kvcore.viz.figure import has_widgets
 
@@ -14,10 +14,11 @@ def preflight() -> None:
         >>> preflight()
     """
     findings = [finding for check in NOTEBOOK_CHECKS for finding in check()]
+    if not has_widgets():
+        advice = "unavailable here, so the player shows a still image"
+        findings.append(Finding("WARN", "widgets", advice))
     for finding in findings:
         if finding.verdict != "PASS":
             print_message(str(finding))
-    if not has_widgets():
-        print_message("WARN  widgets          unavailable here, so the player shows a still image")
     is_ready = all(finding.verdict != "FAIL" for finding in findings)
     print_message("Ready for the course." if is_ready else "Fix the lines marked FAIL first.")
