@@ -1,4 +1,4 @@
-"""Record the animation, for the README and the start page, of a network partition that heals.
+"""Record the animation of a network partition that the README and the start page show.
 
     python scripts/record_player.py course/player.gif
 

@@ -459,7 +459,7 @@ class EventReader:
         own = replica.log.get(replica.last, 0), replica.last
         other = read_int(request, "last_term"), read_int(request, "last_index")
         if own[0] >= (asked := read_int(request, "term")):
-            return f"the request is out of date: term {asked} has had its election"
+            return f"the request is out of date: a leader was already elected in term {asked}"
         if own > other and own[0] == other[0]:
             return f"the log of {candidate} lacks {_format_range(other[1] + 1, own[1])}"
         if own > other:

@@ -531,7 +531,7 @@ def test_election_after_a_pause_names_the_timer_and_late_requests_are_out_of_dat
     text = describe_failover(Simulation.pause, Simulation.resume)
     assert "its election timer expired" in text
     assert "campaigns early" not in text
-    assert "no, because the request is out of date: term 3 has had its election" in text
+    assert "no, because the request is out of date: a leader was already elected in term 3" in text
 
 
 def read_final_state(simulation):
