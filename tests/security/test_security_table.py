@@ -14,6 +14,7 @@ import stat
 import subprocess
 import tracemalloc
 from collections.abc import Iterator
+from contextlib import suppress
 from copy import deepcopy
 from pathlib import Path
 from random import Random
@@ -587,7 +588,8 @@ def test_forged_route_connections_change_no_state(
         attack = rng.choice(
             (frame, link_frame, words + link_frame, words + proof + link_frame, rng.randbytes(99))
         )
-        with socket.create_connection(("127.0.0.1", port)) as forged:
+        # A server that closes a connection without reading all of it causes a TCP reset.
+        with socket.create_connection(("127.0.0.1", port)) as forged, suppress(ConnectionError):
             forged.sendall(attack)
             if number % 100 == 0 and attack.startswith(words):
                 forged.settimeout(HANG_S)

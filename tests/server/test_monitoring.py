@@ -6,7 +6,7 @@ import signal
 import socket
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from http.client import HTTPConnection, HTTPResponse
 
 import pytest
@@ -56,8 +56,9 @@ def raw(server: ServerUnderTest, data: bytes) -> bytes:
     with socket.create_connection(("127.0.0.1", http_port(server))) as sock:
         sock.sendall(data)
         received = b""
-        while chunk := sock.recv(1 << 16):
-            received += chunk
+        with suppress(ConnectionResetError):  # the server didn't read all of a rejected request
+            while chunk := sock.recv(1 << 16):
+                received += chunk
         return received
 
 
