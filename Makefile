@@ -137,6 +137,7 @@ lint: install-test
 	$(BIN)/codespell
 	$(BIN)/lint-imports
 	$(BIN)/mypy
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
 
 bench: install-test tools
 	$(BIN)/python -m tests.bench $(BENCH_ARGS)

@@ -5,14 +5,14 @@ A server can run custom consensus (`raft/custom.py`). The simulator also accepts
 exception, invalid result or infinite loop stops only that server, with a `CustomCodeError`.
 """
 
-import signal
 import sys
-import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from traceback import walk_tb
 from types import FrameType
 from typing import Any
+
+from kvcore.portable import has_timer_signals, timer_signal
 
 LIMIT_SECONDS = 5.0  # CPU time that custom code may use per event
 
@@ -65,18 +65,9 @@ def limit_cpu_time(seconds: float) -> Iterator[None]:
 
     The limit relies on signals, so it has no effect on Windows or outside the main thread.
     """
-    is_main = threading.current_thread() is threading.main_thread()
-    if not (is_main and hasattr(signal, "setitimer")):
-        yield
-        return
 
     def raise_timeout(_number: int, _frame: FrameType | None) -> None:
         raise TimeoutError(f"still running after {seconds:g} s of CPU time")
 
-    previous_handler = signal.signal(signal.SIGVTALRM, raise_timeout)
-    signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
-    try:
+    with timer_signal(raise_timeout, seconds, cpu=True) if has_timer_signals() else nullcontext():
         yield
-    finally:
-        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        signal.signal(signal.SIGVTALRM, previous_handler)

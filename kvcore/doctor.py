@@ -1,7 +1,7 @@
 """Check that this machine can run kvcore, and suggest fixes.
 
     PASS  Python           3.11.7
-    FAIL  nats-py          missing: make lab installs it
+    FAIL  nats-py          missing: pip install . in the checkout
 
 WARN affects only part of the course; FAIL means that a requirement is missing. `preflight` runs
 only the checks that the lessons depend on. The checks install nothing and send no data. They write
@@ -20,12 +20,13 @@ from importlib.metadata import PackageNotFoundError, version
 from typing import Literal, NamedTuple, TextIO
 
 from kvcore.executables import find_executables
+from kvcore.portable import IS_WINDOWS
 
 OLDEST_PYTHON = (3, 11)
 SYNCS_COUNT = 10
 SLOW_SYNC_MS = 50
 FREE_DISK_BYTES = 500 * 1024 * 1024
-REQUIRED = ("msgspec", "nats-py", "rich", "typer")
+REQUIRED = ("msgspec", "nats-py", "psutil", "rich", "typer")
 COURSE = ("jupyterlab", "ipykernel", "ipywidgets")
 PROGRAMS = (
     (("nats",), "the official CLI", "lessons use kvcore's own instead"),
@@ -70,12 +71,13 @@ def _check_python() -> Iterator[Finding]:
 
 
 def _check_packages() -> Iterator[Finding]:
-    yield from _find_packages(REQUIRED, "FAIL", "make lab installs it")
-    yield from _find_packages(COURSE, "WARN", "make lab installs it: only the course needs it")
+    yield from _find_packages(REQUIRED, "FAIL", "pip install . in the checkout")
+    yield from _find_packages(COURSE, "WARN", 'pip install ".[course]" in the checkout')
 
 
 def _check_optional_packages() -> Iterator[Finding]:
-    yield from _find_packages(["uvloop"], "WARN", "pip install uvloop for twice the throughput")
+    if not IS_WINDOWS:
+        yield from _find_packages(["uvloop"], "WARN", "pip install uvloop for twice the throughput")
     yield from _find_packages(["rocksdict"], "WARN", "pip install rocksdict for buckets in RocksDB")
 
 
@@ -92,15 +94,13 @@ def _check_ports() -> Iterator[Finding]:
         (4222, "kvcore serve", "kvcore serve -p -1 picks a free port"),
         (8888, "JupyterLab", "JupyterLab may be running; a new one picks the next free port"),
     ):
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError as error:
-                reason = (error.strerror or "not free").lower()
-                yield Finding("WARN", f"port {port}", f"{reason}: {advice}")
-            else:
-                yield Finding("PASS", f"port {port}", f"free for {program}")
+        try:
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError as error:
+            reason = (error.strerror or "not free").partition(" (")[0].lower()
+            yield Finding("WARN", f"port {port}", f"{reason}: {advice}")
+        else:
+            yield Finding("PASS", f"port {port}", f"free for {program}")
 
 
 def _check_programs() -> Iterator[Finding]:

@@ -3,7 +3,6 @@
 import hashlib
 import os
 import re
-import shlex
 import sys
 import tempfile
 from collections.abc import Generator, Iterator, Sequence
@@ -11,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from kvcore.portable import quote
 from kvcore.testing.invocation import INVOCATION
 
 
@@ -75,7 +75,8 @@ class _PytestInvocation:
         words = ["python", "-m", "pytest"] if program.endswith("__main__.py") else ["pytest"]
         if config.option.markexpr:  # the project's default may deselect this test
             words += ["-m", config.option.markexpr]
-        return f"{shlex.join([*words, test])} --sim-seed={seed} --sim-faults={shlex.quote(faults)}"
+        command = " ".join(map(quote, [*words, test]))
+        return f"{command} --sim-seed={seed} --sim-faults={quote(faults)}"
 
     def prepare_page_path(self) -> Path:
         cache = getattr(self._item.config, "cache", None)

@@ -10,13 +10,13 @@ import re
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from threading import Timer
 from typing import Any
 
-import psutil
 from jupyter_client.kernelspec import KernelSpecManager
 from jupyter_client.manager import AsyncKernelManager
 from nbclient.exceptions import DeadKernelError
@@ -27,15 +27,19 @@ from nbgrader.utils import determine_grade, is_grade
 
 from kvcore.classroom import scoring
 from kvcore.classroom.submissions import SubmittedLesson, parse_code_cells
+from kvcore.cluster.local.watchdog import create_marker, kill_marked
 from kvcore.lab.checks.exercise import get
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.lessons import COURSE, number
+from kvcore.portable import choose_kernel_transport
 
 _CELL_TIME_SHARE = 0.2  # of the notebook's time limit, so that one endless cell costs no credit
 _MAX_STREAM_OUTPUTS = 20
 _MAX_STREAM_CHARACTERS = 2_000
-_RUN_MARKER = "KVCOURSE_GRADING_RUN"
 _IMPORT_SCORING = f"import {scoring.__name__} as _scoring"
+
+# On Windows, pyzmq warns that it starts a helper thread.
+warnings.filterwarnings("ignore", "Proactor event loop", RuntimeWarning)
 
 
 def list_lesson_exercises(lesson: Path) -> list[str]:
@@ -81,8 +85,9 @@ class NotebookGrading:
                 with suppress(OSError):  # an archive can hold names that the file system rejects
                     Path(folder, name).write_bytes(content)
             self._executor.km = _create_kernel_manager(folder)
-            environment = _build_environment(folder, student)
-            timer = Timer(self._time_limit, self._expire, [folder])
+            marker = create_marker()
+            environment = _build_environment(folder, student) | {marker: "1"}
+            timer = Timer(self._time_limit, self._expire, [marker])
             with self._executor.setup_kernel(
                 cwd=folder, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
             ):
@@ -96,12 +101,12 @@ class NotebookGrading:
                         self.problems.add("crashed")
                 finally:
                     timer.cancel()
-                    _kill_processes(folder)
+                    kill_marked(marker)
         self.problems |= {f"{key} inconclusive" for key in self._inconclusive}
 
-    def _expire(self, folder: str) -> None:
+    def _expire(self, marker: str) -> None:
         self.problems.add("timeout")
-        _kill_processes(folder)
+        kill_marked(marker)
 
     def _run_cells(self, sources: list[str]) -> None:
         # The student may have moved or deleted the lesson's imports.
@@ -172,14 +177,12 @@ def _create_kernel_manager(folder: str) -> AsyncKernelManager:
     return AsyncKernelManager(
         kernel_spec_manager=KernelSpecManager(kernel_dirs=[str(COURSE / "jupyter/kernels")]),
         connection_file=f"{folder}/.kernel.json",
-        transport="ipc",
-        ip=f"{folder}/.kernel",
+        **choose_kernel_transport(folder),
     )
 
 
 def _build_environment(folder: str, student: str) -> dict[str, str]:
     return os.environ | {
-        _RUN_MARKER: folder,
         "IPYTHONDIR": f"{folder}/.ipython",
         "KVCORE_BACKEND": "sim",
         "KVCOURSE_PROGRESS": "off",
@@ -189,13 +192,3 @@ def _build_environment(folder: str, student: str) -> dict[str, str]:
         "PYTHONHASHSEED": "0",
         "TMPDIR": folder,
     }
-
-
-def _kill_processes(folder: str) -> None:
-    """Kill the kernel and its descendants. An inherited variable identifies even the orphans."""
-    for process in psutil.process_iter():
-        with suppress(psutil.Error):
-            if process.environ().get(_RUN_MARKER) == folder:
-                for member in (process, *process.children(recursive=True)):
-                    with suppress(psutil.NoSuchProcess):
-                        member.kill()

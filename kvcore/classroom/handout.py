@@ -22,5 +22,6 @@ def build_handout(folder: Path, graded_lessons: Sequence[Path]) -> None:
     options = " ".join(f"--lesson={number(lesson)}" for lesson in graded_lessons)
     workflow = folder / ".github/workflows/classroom.yml"
     workflow.parent.mkdir(parents=True)
-    workflow.write_text(_WORKFLOW_TEMPLATE.read_text().replace("LESSON_OPTIONS", options))
-    (folder / ".gitignore").write_text("\n".join(_IGNORED_FILES) + "\n")
+    template = _WORKFLOW_TEMPLATE.read_text("utf-8")
+    workflow.write_text(template.replace("LESSON_OPTIONS", options), "utf-8")
+    (folder / ".gitignore").write_text("\n".join(_IGNORED_FILES) + "\n", "utf-8")

@@ -45,7 +45,7 @@ def read_lesson(submission: Path, notebook_name: str) -> SubmittedLesson:
     try:
         if submission.is_dir():
             names = [
-                str(path.relative_to(submission))
+                path.relative_to(submission).as_posix()
                 for path in submission.rglob("*")
                 if path.is_file() and not path.is_symlink()
             ]

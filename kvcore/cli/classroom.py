@@ -62,7 +62,7 @@ def grade_class(
     one point. A bad submission is reported in the status column, and grading continues.
     """
     selected = _select_lessons(lesson_numbers)
-    if not all(map(find_spec, ("nbgrader", "psutil", "anywidget", "pandas"))):
+    if not all(map(find_spec, ("nbgrader", "anywidget", "pandas"))):
         _fail("grade", "Install the extras first: pip install '.[course,grading]' in a checkout.")
     from kvcore.classroom.gradebook import GradingOptions, write_grades
     from kvcore.classroom.submissions import list_submissions

@@ -6,6 +6,7 @@ commands. All other commands are in `app.py`, which uses typer.
 """
 
 import gc
+import io
 import os
 import sys
 from collections.abc import Iterator, Sequence
@@ -17,7 +18,7 @@ INTERRUPTED = 130  # the shell's exit code for SIGINT
 def main(argv: Sequence[str] | None = None) -> None:
     """Run the command and exit the process with its exit code."""
     args = list(sys.argv if argv is None else argv)
-    name = args[0].rsplit("/", 1)[-1]
+    name = os.path.basename(args[0]).removesuffix(".exe")  # noqa: PTH119 - saves an import
     _open_standard_streams()
     try:
         code = run(name, args[1:])
@@ -32,10 +33,12 @@ def main(argv: Sequence[str] | None = None) -> None:
 
 
 def _open_standard_streams() -> None:
-    """Replace standard streams that the shell closed (`>&-`) with the null device."""
+    """Use UTF-8 and LF everywhere, and the null device for streams that the shell closed."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         if getattr(sys, name) is None:
             setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), "w" if number else "r"))
+        if number and isinstance(stream := getattr(sys, name), io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")
 
 
 def run(name: str, args: Sequence[str]) -> int:

@@ -12,13 +12,13 @@ import shutil
 import sys
 from contextlib import ExitStack, closing
 from pathlib import Path
-from shlex import quote
 from tempfile import TemporaryDirectory
 
 from kvcore.jetstream.go_format import rfc3339
 from kvcore.node.consensus.identity import read_identity
 from kvcore.node.membership.recovery import RecoveredStream, StoredCluster, SurvivingData
 from kvcore.node.membership.salvage import repair_groups
+from kvcore.portable import quote
 from kvcore.server.stores import (
     ROCKS_DIRECTORY,
     check_rocks_exists,

@@ -38,7 +38,7 @@ def show_source(item: object, *, docstring: bool = True) -> None:
 def _format_path(target: object) -> str:
     file = Path(inspect.getsourcefile(target) or "?")  # type: ignore[arg-type]
     if file.is_relative_to(_PACKAGE):
-        return str(Path("kvcore") / file.relative_to(_PACKAGE))
+        return file.relative_to(_PACKAGE.parent).as_posix()
     return file.name
 
 

@@ -29,6 +29,7 @@ from kvcore.nats.json_text import loads
 from kvcore.server.clients import Clients
 from kvcore.server.listener import Listener
 from kvcore.server.mesh import Mesh
+from kvcore.storage.files import write_private_file
 
 _REPLY_TIMEOUT_S = 2.0  # enough for any server that is not paused
 
@@ -60,10 +61,7 @@ class Admin:
         await self._listener.accept(self._make_protocol)
         port = self._listener.port
         self._path = Path(directory) / f"kvcore_{os.getpid()}.admin"
-        self._path.unlink(missing_ok=True)
-        descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            json.dump({"port": port, "token": self._token}, file)
+        write_private_file(self._path, json.dumps({"port": port, "token": self._token}))
         return self._path
 
     def close(self) -> None:

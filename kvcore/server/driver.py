@@ -49,6 +49,7 @@ from kvcore.node.io import (
     UsageMeasured,
 )
 from kvcore.node.monitor.request import Report
+from kvcore.portable import read_monotonic_ns
 from kvcore.server.clients import Clients
 from kvcore.server.sync_thread import SyncThread
 from kvcore.storage.base import Batch, DiskFullError, Storage, StorageError
@@ -56,8 +57,6 @@ from kvcore.storage.memory import MemoryStorage
 from kvcore.structs import FrozenStruct
 
 _MAX_CHUNKS_PER_READ = 8
-# On Linux and macOS, `time.monotonic` does not advance during system sleep.
-_CLOCK_ID: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 
 class Core(Protocol):
@@ -90,20 +89,15 @@ class SystemClock:
     """A monotonic clock that starts at the current Unix time and includes system sleep."""
 
     def __init__(self) -> None:
-        self._epoch_offset = time.time_ns() - _read_monotonic_ns()
+        self._epoch_offset = time.time_ns() - read_monotonic_ns()
 
     def __call__(self) -> Nanos:
         """Return the monotonic time in nanoseconds since the Unix epoch."""
-        return self._epoch_offset + _read_monotonic_ns()
+        return self._epoch_offset + read_monotonic_ns()
 
     def date_ahead(self) -> Nanos:
         """Return the wall clock's offset from this clock in nanoseconds; 0 until it is stepped."""
         return time.time_ns() - self()
-
-
-def _read_monotonic_ns() -> Nanos:
-    """Return monotonic nanoseconds from an arbitrary origin, including system sleep."""
-    return time.monotonic_ns() if _CLOCK_ID is None else time.clock_gettime_ns(_CLOCK_ID)
 
 
 class DriverOptions(FrozenStruct):

@@ -21,6 +21,7 @@ However, a lagging peer stalls clients, so its link is closed if it reads nothin
 import asyncio
 import socket
 import ssl
+from contextlib import suppress
 from struct import Struct
 from typing import Protocol, cast
 
@@ -325,6 +326,5 @@ def _configure_socket(sock: socket.socket) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     for name, value in zip(("KEEPIDLE", "KEEPINTVL", "KEEPCNT"), _KEEPALIVE_S, strict=True):
-        option = getattr(socket, f"TCP_{name}", None)
-        if option is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, option, value)
+        with suppress(AttributeError, OSError):  # not every system has all three
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, f"TCP_{name}"), value)

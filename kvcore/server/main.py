@@ -11,9 +11,8 @@ serving, because stopping is safer than acknowledging writes that may be lost.
 import asyncio
 import gc
 import os
-import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -21,7 +20,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from kvcore import __version__, limits
+from kvcore import __version__, limits, portable
 from kvcore.custom_code import CustomCodeError
 from kvcore.jetstream.api.error_boundary import ErrorBoundary
 from kvcore.limits import SECOND_NS
@@ -107,7 +106,7 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     try:
         import uvloop
     except ImportError:
-        return asyncio.new_event_loop()
+        return asyncio.SelectorEventLoop()  # the default loop of Windows has no `add_reader`
     loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
     return loop
 
@@ -228,7 +227,7 @@ class Server:
             return
         self._log.warn("=" * 64)
         self._log.warn(f"ANYONE who can reach {config.host} can read and change all data:")
-        self._log.warn("set --user and --pass, or --auth, or listen on 127.0.0.1")
+        self._log.warn("set `authorization` in a configuration file, or listen on 127.0.0.1")
         self._log.warn("=" * 64)
 
     def _warn_if_monitoring_public(self) -> None:
@@ -295,8 +294,8 @@ class Server:
         return node, Driver(self._loop, node, self._stores, clock, self._fail, options=options)
 
     async def _listen(self, listener: Listener, driver: Driver) -> None:
-        if self._settings.parent_fd >= 0:
-            process.watch_parent(self._loop, self._settings.parent_fd, self._on_parent_exit)
+        if self._settings.parent_pid > 0:
+            process.watch_parent(self._loop, self._settings.parent_pid, self._on_parent_exit)
         await driver.wait_until_synced()
         if self._settings.tls is None:
             await listener.accept(lambda: Connection(driver))
@@ -329,12 +328,14 @@ class Server:
             self._files.append(path)
 
     def _install_signal_handlers(self, driver: Driver) -> None:
-        add = self._loop.add_signal_handler
-        add(signal.SIGTERM, self._stop, 'Trapped "terminated" signal')
-        add(signal.SIGINT, self._stop, 'Trapped "interrupt" signal')
-        add(signal.SIGUSR1, self._log.reopen)
-        add(signal.SIGUSR2, self._enter_lame_duck_mode, driver)
-        add(signal.SIGHUP, self._log.warn, _NO_RELOAD)
+        handlers: dict[str, Callable[[], object]] = {
+            "SIGTERM": partial(self._stop, 'Trapped "terminated" signal'),
+            "SIGINT": partial(self._stop, 'Trapped "interrupt" signal'),
+            "SIGUSR1": self._log.reopen,
+            "SIGUSR2": partial(self._enter_lame_duck_mode, driver),
+            "SIGHUP": partial(self._log.warn, _NO_RELOAD),
+        }
+        portable.handle_signals(self._loop, handlers)
 
     # Shutdown.
 

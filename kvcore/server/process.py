@@ -3,14 +3,12 @@
 `kvcore serve --signal ldm=4711` signals another server, as nats-server does. It takes a PID or a
 PID file. It never searches by process name, which could match an unrelated server.
 
-A server can exit with its parent, even if the parent is killed. The parent holds the write end of a
-pipe and passes the read end as `--parent-fd`, and the server exits on EOF. On Linux the kernel also
-sends SIGKILL, in case the server is paused or too busy to read the pipe; acknowledged writes
-survive that. The signal is tied to the parent thread, so do not pass the flag from a short-lived
-thread.
+A server can exit with its parent, even if the parent is killed: it polls the process that
+`--parent-pid` names. On Linux the kernel also sends SIGKILL, in case the server is paused or too
+busy to poll; acknowledged writes survive that. The signal is tied to the parent thread, so do not
+pass the flag from a short-lived thread.
 
-The node does no I/O, so memory and CPU usage reach it as a `UsageMeasured` event. Memory usage is
-omitted on systems without `/proc`, which report only its peak.
+The node does no I/O, so memory and CPU usage reach it as a `UsageMeasured` event.
 
 Files and sockets share the open file limit (`ulimit -n`). A store that cannot open its next file
 stops the server, so each port gets a fixed share of the limit.
@@ -19,24 +17,23 @@ stops the server, so each port gets a fixed share of the limit.
 import asyncio
 import os
 import signal
-import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 
-from kvcore import limits
+import psutil
+
+from kvcore import limits, portable
 from kvcore.node.io import UsageMeasured
 
 _SIGNALS = {
-    "ldm": signal.SIGUSR2,
-    "term": signal.SIGTERM,
-    "quit": signal.SIGINT,
-    "stop": signal.SIGKILL,
-    "reopen": signal.SIGUSR1,
+    "ldm": "SIGUSR2",
+    "term": "SIGTERM",
+    "quit": "SIGINT",
+    "stop": "SIGKILL",
+    "reopen": "SIGUSR1",
 }
-_OPEN_MAX = 10_240  # the most that macOS accepts, although it reports no limit
-_PR_SET_PDEATHSIG = 1  # linux/prctl.h
+_PARENT_POLL_S = 0.5
 
 
 class ProcessError(Exception):
@@ -52,42 +49,46 @@ def send_signal(spec: str) -> None:
     name, _, target = spec.partition("=")
     if name not in _SIGNALS:
         raise ProcessError(f"--signal must be one of {', '.join(_SIGNALS)}, not {name!r}")
+    if portable.IS_WINDOWS:
+        raise ProcessError("--signal doesn't work on Windows: stop the server with Ctrl-C")
     if not target:
         raise ProcessError(f"--signal {name} needs a process: {name}=PID or {name}=PIDFILE")
     try:
         pid = int(target if target.isdigit() else Path(target).read_text(encoding="ascii"))
         if pid <= 1:
             raise ProcessError(f"--signal {name}: {pid} is not a valid server process ID")
-        os.kill(pid, _SIGNALS[name])
+        os.kill(pid, getattr(signal, _SIGNALS[name]))
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else "the file contains no process ID"
         raise ProcessError(f"--signal {name}: {target}: {reason}") from error
 
 
-def watch_parent(
-    loop: asyncio.AbstractEventLoop, descriptor: int, on_exit: Callable[[], None]
-) -> None:
-    """Call `on_exit` on the loop when the parent process closes the pipe `descriptor`.
+def is_alive(process: psutil.Process) -> bool:
+    """Return whether a process exists and is not a zombie."""
+    try:
+        return bool(process.is_running() and process.status() != psutil.STATUS_ZOMBIE)
+    except psutil.NoSuchProcess:
+        return False
+
+
+def watch_parent(loop: asyncio.AbstractEventLoop, pid: int, on_exit: Callable[[], None]) -> None:
+    """Call `on_exit` on the loop when the process `pid` exits.
 
     Raises:
-        ProcessError: The file descriptor is invalid.
+        ProcessError: There is no such process.
     """
+    try:
+        parent = psutil.Process(pid)
+    except psutil.NoSuchProcess as error:
+        raise ProcessError(f"--parent-pid {pid}: no such process") from error
 
-    def on_readable() -> None:
-        if not os.read(descriptor, 4096):
-            loop.remove_reader(descriptor)
+    def poll() -> None:
+        loop.call_later(_PARENT_POLL_S, poll)
+        if not is_alive(parent):
             on_exit()
 
-    try:
-        os.fstat(descriptor)
-        loop.add_reader(descriptor, on_readable)
-    except OSError as error:
-        raise ProcessError(f"--parent-fd {descriptor}: {error.strerror}") from error
-    if sys.platform == "linux":
-        import ctypes
-
-        libc = ctypes.CDLL(None, use_errno=True)
-        libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    portable.die_with_parent()
+    loop.call_soon(poll)
 
 
 def budget_sockets() -> tuple[int, int]:
@@ -96,36 +97,15 @@ def budget_sockets() -> tuple[int, int]:
     Returns:
         The maximum number of client connections, and the per-port limit on additional sockets.
     """
-    limit = _raise_file_limit()
+    limit = portable.raise_file_limit(limits.CONNECTIONS_COUNT + limits.RESERVED_FILES_COUNT)
     reserved = min(limits.RESERVED_FILES_COUNT, limit // 2)
     return limit - reserved, reserved // 8  # three ports leave over half the reserve to the stores
-
-
-def _raise_file_limit() -> int:
-    if sys.platform == "win32":  # Windows has no such limit
-        return limits.CONNECTIONS_COUNT + limits.RESERVED_FILES_COUNT
-    import resource
-
-    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft_limit == resource.RLIM_INFINITY:
-        return limits.CONNECTIONS_COUNT + limits.RESERVED_FILES_COUNT
-    target_limit = _OPEN_MAX if hard_limit == resource.RLIM_INFINITY else hard_limit
-    if soft_limit < target_limit:
-        with suppress(ValueError, OSError):  # keep the current limit
-            resource.setrlimit(resource.RLIMIT_NOFILE, (target_limit, hard_limit))
-            soft_limit = target_limit
-    return soft_limit
-
-
-_STATM_PATH = Path("/proc/self/statm")
 
 
 def measure_usage() -> UsageMeasured:
     """Return resident memory (bytes; 0 if unavailable), CPU time (ns) and the number of cores."""
     try:
-        memory = int(_STATM_PATH.read_text(encoding="ascii").split()[1]) * os.sysconf(
-            "SC_PAGE_SIZE"
-        )
-    except OSError:
+        memory = psutil.Process().memory_info().rss
+    except OSError:  # out of file descriptors
         memory = 0
     return UsageMeasured(memory, time.process_time_ns(), os.cpu_count() or 1)

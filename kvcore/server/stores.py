@@ -10,10 +10,10 @@ import os
 from collections.abc import Iterator
 from importlib.util import find_spec
 from pathlib import Path
-from shlex import quote
 
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.node.consensus.identity import check_member
+from kvcore.portable import quote
 from kvcore.server.config.settings import Settings
 from kvcore.server.log import LogWriter
 from kvcore.server.sync_report import ReportedFiles, SyncReport
@@ -44,7 +44,7 @@ def open_engines(settings: Settings, server_log: LogWriter) -> dict[str, Storage
     if not settings.jetstream:
         server_log.info("JetStream is off")
         return {"file": MemoryStorage(), "memory": MemoryStorage()}
-    report = SyncReport(settings.synced_fd) if settings.synced_fd >= 0 else None
+    report = SyncReport(Path(settings.synced_file)) if settings.synced_file else None
     stores: dict[str, Storage] = {}
 
     def validate(records: Reader) -> None:

@@ -2,8 +2,8 @@
 
 Killing a process loses no written data, because the page cache survives. A power cut loses some or
 all unsynced data. To simulate one, the parent process must know what was synced, so it passes a
-file descriptor as `--synced-fd`. After each fsync, and before the resulting acks, the server writes
-one line at the start of that file:
+path as `--synced-file`. After each fsync, and before the resulting acks, the server writes one
+line at the start of that file:
 
     {"log.00000003": 81920, "rocksdb/db/000012.log": 4096}
 
@@ -26,21 +26,19 @@ from pathlib import Path
 from random import Random
 from threading import Lock
 
-from kvcore.storage.files import File, FileSystem
+from kvcore.storage.files import File, FileSystem, open_file
 
-_LINE_BYTES = 1 << 20
 _LOG = re.compile(r"log\.\d+|\d+\.log")  # the file engine's, and RocksDB's
 
 
 class SyncReport:
-    """The writer of the sync report, a single JSON line at the start of the file `fd`."""
+    """The writer of the sync report, a single JSON line at the start of the file `path`."""
 
-    def __init__(self, fd: int) -> None:
-        self._fd = fd
+    def __init__(self, path: Path) -> None:
+        self._file = open_file(path, os.O_CREAT)
         self._lock = Lock()  # syncs come from two threads
         # The lengths that an earlier process reported for its finished logs are still valid.
-        line = os.pread(fd, _LINE_BYTES, 0).partition(b"\n")[0]
-        self._lengths: dict[str, int] = json.loads(line) if line else {}
+        self._lengths = _read_report(path)
 
     def record_sync(self, name: str, length: int) -> None:
         """Report that the first `length` bytes of a file are durable."""
@@ -65,7 +63,12 @@ class SyncReport:
             self._lengths.pop(name, None)
 
     def _write_report(self) -> None:
-        os.pwrite(self._fd, json.dumps(self._lengths).encode() + b"\n", 0)
+        self._file.overwrite(json.dumps(self._lengths).encode() + b"\n")
+
+
+def _read_report(path: Path) -> dict[str, int]:
+    line = path.read_bytes().partition(b"\n")[0]
+    return dict(json.loads(line)) if line else {}
 
 
 class _ReportedFile:
@@ -146,11 +149,10 @@ class ReportedFiles:
 def truncate_unsynced(store_dir: str | Path, report: str | Path, rng: Random) -> int:
     """Simulate a power cut by truncating a dead server's logs, and return the bytes lost.
 
-    `report` is the file that was passed as `--synced-fd`. It is empty if the server was killed
+    `report` is the file that was passed as `--synced-file`. It is empty if the server was killed
     before its first fsync.
     """
-    line = Path(report).read_bytes().partition(b"\n")[0]
-    synced: dict[str, int] = json.loads(line) if line else {}
+    synced = _read_report(Path(report))
     lost = 0
     root = Path(store_dir)
     for path in sorted(root.rglob("*")):

@@ -5,31 +5,30 @@ creation or removal is durable once the *directory* is fsynced. Until then, each
 not survive a power cut, independently of the others.
 
 `OsFileSystem` hides the platform differences: macOS needs `F_FULLFSYNC` to reach stable storage,
-and Windows can't fsync a directory. `sim/hosts/disk.py` has a simulated disk that loses unsynced
-data.
+and Windows can't fsync a directory or delete an open file. `sim/hosts/disk.py` has a simulated disk
+that loses unsynced data.
 """
 
 import errno
 import os
+import shutil
 import sys
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Protocol
 
 from kvcore.limits import DISK_REPORT_MAX_BYTES
 from kvcore.storage.base import StorageError
 
-try:
+if sys.platform == "win32":
+    import msvcrt
+else:
     import fcntl
 
-    HAS_FLOCK = True
-except ImportError:  # Windows
-    HAS_FLOCK = False
-
 HAS_FALLOCATE = hasattr(os, "posix_fallocate")  # not on macOS, nor on Windows
-HAS_PWRITE = hasattr(os, "pwrite")  # not on Windows
 LOCK_NAME = "lock"
+_LOCKED_BYTE = 1 << 30  # Windows blocks reads of a locked range, so keep it far from the start
 DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 _CACHEABLE_FREE_BYTES = (
     4 * DISK_REPORT_MAX_BYTES
@@ -112,15 +111,15 @@ class OsFile:
 
     def overwrite(self, data: bytes) -> None:
         """Write `data` at the start of the file."""
-        if HAS_PWRITE:  # one system call, so the sync thread waits for the GIL only once
-            os.pwrite(self._fd, data, 0)
-        else:
+        if sys.platform == "win32":
             os.lseek(self._fd, 0, os.SEEK_SET)
             self.write(data)
+        else:  # one system call, so the sync thread waits for the GIL only once
+            os.pwrite(self._fd, data, 0)
 
     def extend(self, length: int) -> None:
         """Preallocate file space. Errors are ignored, since a later write reports a full disk."""
-        if HAS_FALLOCATE:
+        if sys.platform == "linux" and HAS_FALLOCATE:
             with suppress(OSError):
                 os.posix_fallocate(self._fd, 0, length)
 
@@ -138,6 +137,18 @@ class OsFile:
         else:
             os.fsync(self._fd)
 
+    def try_lock(self) -> bool:
+        """Lock the file until it is closed or the process exits. Return False if it is locked."""
+        try:
+            if sys.platform == "win32":
+                os.lseek(self._fd, _LOCKED_BYTE, os.SEEK_SET)
+                msvcrt.locking(self._fd, msvcrt.LK_NBLCK, 1)
+            else:
+                fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except (BlockingIOError, PermissionError):
+            return False
+        return True
+
     def close(self) -> None:
         """Close the descriptor."""
         os.close(self._fd)
@@ -151,7 +162,7 @@ class OsFileSystem:
 
     def __init__(self, directory: str | Path) -> None:
         self._directory = Path(directory)
-        self._lock_fd = -1
+        self._lock: OsFile | None = None
         self._overwritten: dict[str, OsFile] = {}  # kept open, because each fsync updates one
         self._free = 0  # cached free space, in bytes
         self._free_until = 0.0  # when the cached value expires
@@ -167,25 +178,21 @@ class OsFileSystem:
         Raises:
             StorageError: The directory is in use by another server or is not writable.
         """
-        flags = os.O_RDWR | os.O_CREAT
-        if not HAS_FLOCK:
-            flags |= os.O_EXCL
         try:
-            self._lock_fd = os.open(self.path(LOCK_NAME), flags, 0o600)
-            if HAS_FLOCK:
-                fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._lock = open_file(self._directory / LOCK_NAME, os.O_CREAT)
+            is_locked = self._lock.try_lock()
         except OSError as error:
             self.close()
-            if error.errno in {errno.EWOULDBLOCK, errno.EAGAIN, errno.EEXIST}:
-                raise StorageError(
-                    f"{self._directory} is in use by another server "
-                    f"(it holds {self.path(LOCK_NAME)}); "
-                    "stop it, or give a new server its own directory with -sd"
-                ) from error
             raise StorageError(
                 f"can't write to the store directory {self._directory}: {error.strerror}; "
                 "fix that, or give a new server another with -sd"
             ) from error
+        if not is_locked:
+            self.close()
+            raise StorageError(
+                f"{self._directory} is in use by another server (it holds {self.path(LOCK_NAME)}); "
+                "stop it, or give a new server its own directory with -sd"
+            )
 
     def names(self) -> list[str]:
         """Return the file names, sorted for determinism."""
@@ -197,11 +204,11 @@ class OsFileSystem:
 
     def create(self, name: str) -> OsFile:
         """Create an empty file with mode 0600, replacing any existing one."""
-        return self._open(name, os.O_CREAT | os.O_TRUNC)
+        return open_file(self._directory / name, os.O_CREAT | os.O_TRUNC)
 
     def append(self, name: str, length: int) -> OsFile:
         """Truncate an existing file to `length` bytes and open it for appending."""
-        file = self._open(name, 0)
+        file = open_file(self._directory / name, 0)
         file.truncate(length)
         return file
 
@@ -214,7 +221,7 @@ class OsFileSystem:
     def overwrite(self, name: str, data: bytes) -> None:
         """Replace the start of a file in place, creating it with mode 0600 if needed."""
         if name not in self._overwritten:
-            self._overwritten[name] = self._open(name, os.O_CREAT)
+            self._overwritten[name] = open_file(self._directory / name, os.O_CREAT)
         self._overwritten[name].overwrite(data)
 
     def remove(self, name: str) -> None:
@@ -232,27 +239,17 @@ class OsFileSystem:
         """
         now = time.monotonic()
         if now >= self._free_until or self._free < _CACHEABLE_FREE_BYTES:
-            self._free, self._free_until = self._measure_free_bytes(), now + _FREE_CACHE_SECONDS
+            self._free = shutil.disk_usage(self._directory).free
+            self._free_until = now + _FREE_CACHE_SECONDS
         return self._free
-
-    def _measure_free_bytes(self) -> int:
-        if sys.platform == "win32":
-            from shutil import disk_usage  # imported lazily to save 3 ms at startup
-
-            return disk_usage(self._directory).free
-        stats = os.statvfs(self._directory)
-        return stats.f_bavail * stats.f_frsize
 
     def close(self) -> None:
         """Release the directory lock. Idempotent."""
         while self._overwritten:
             self._overwritten.popitem()[1].close()
-        fd, self._lock_fd = self._lock_fd, -1
-        if fd >= 0:
-            os.close(fd)
-            if not HAS_FLOCK:
-                with suppress(OSError):
-                    self.remove(LOCK_NAME)
+        lock, self._lock = self._lock, None
+        if lock is not None:
+            lock.close()
 
     def _prepare(self) -> None:
         directory = self._directory
@@ -268,9 +265,19 @@ class OsFileSystem:
                 "fix that, or give a new server another with -sd"
             ) from error
 
-    def _open(self, name: str, extra_flags: int) -> OsFile:
-        flags = os.O_WRONLY | getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
-        return OsFile(os.open(self.path(name), flags | extra_flags, 0o600))
+
+def open_file(path: Path, flags: int) -> OsFile:
+    """Open a file for writing bytes. If `flags` create it, only its owner can read it."""
+    # Without O_BINARY, Windows writes CR LF for every LF.
+    flags |= os.O_WRONLY | getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
+    return OsFile(os.open(path, flags, 0o600))
+
+
+def write_private_file(path: Path, text: str) -> None:
+    """Replace a file with one that only its owner can read."""
+    path.unlink(missing_ok=True)
+    with closing(open_file(path, os.O_CREAT | os.O_EXCL)) as file:
+        file.write(text.encode())
 
 
 def _create_directory(directory: Path) -> None:

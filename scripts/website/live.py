@@ -28,8 +28,8 @@ def build(folder: Path) -> None:
         work = root / "files/work"
         copy_lessons(work)
         shutil.rmtree(work / "examples")  # they start processes, which a browser cannot do
-        (root / "jupyter-lite.json").write_text(json.dumps(_build_settings()))
-        (root / "overrides.json").write_text(json.dumps(_OVERRIDES))
+        (root / "jupyter-lite.json").write_text(json.dumps(_build_settings()), "utf-8")
+        (root / "overrides.json").write_text(json.dumps(_OVERRIDES), "utf-8")
         packages.install(root / "static/pyodide")
         shutil.rmtree(folder, ignore_errors=True)
         _build_jupyterlite(root, folder)
@@ -61,11 +61,11 @@ def _build_settings() -> dict[str, object]:
 def _add_loading_banner(folder: Path) -> None:
     """Add a status banner, because JupyterLab shows neither loading progress nor failures."""
     template = jinja2.Template(
-        Path(__file__).with_name("templates").joinpath("loading.html").read_text()
+        Path(__file__).with_name("templates").joinpath("loading.html").read_text("utf-8")
     )
     page = folder / "lab/index.html"
     banner = template.render(files=[f"../{path}" for path in list_startup_files(folder)])
-    page.write_text(page.read_text().replace("</body>", f"{banner}</body>"))
+    page.write_text(page.read_text("utf-8").replace("</body>", f"{banner}</body>"), "utf-8")
 
 
 def _build_jupyterlite(staging: Path, folder: Path) -> None:

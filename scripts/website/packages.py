@@ -62,8 +62,8 @@ def install(folder: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     for name in _CORE:
         shutil.copy(PYODIDE / name, folder)
-    lock = json.loads((PYODIDE / "pyodide-lock.json").read_text())
-    version = json.loads((PYODIDE / "package.json").read_text())["version"]
+    lock = json.loads((PYODIDE / "pyodide-lock.json").read_text("utf-8"))
+    version = json.loads((PYODIDE / "package.json").read_text("utf-8"))["version"]
     packages: dict[str, dict[str, Any]] = lock["packages"]
     packages["jedi"]["depends"] = []
     hosted = _resolve_dependencies(preloaded(), packages)
@@ -84,7 +84,7 @@ def install(folder: Path) -> None:
         packages[name] = _build_lock_entry(
             name, wheels[name], packages.get(name, {}).get("depends", [])
         )
-    (folder / "pyodide-lock.json").write_text(json.dumps(lock))
+    (folder / "pyodide-lock.json").write_text(json.dumps(lock), "utf-8")
 
 
 def _resolve_dependencies(names: list[str], packages: dict[str, dict[str, Any]]) -> set[str]:
@@ -140,7 +140,9 @@ def _build_course_wheel(folder: Path) -> Path:
 
 def stored_outputs_of_lessons() -> dict[str, list[object]]:
     """Return the stored outputs of cells that a browser cannot run, keyed by source digest."""
-    cells = chain.from_iterable(json.loads(lesson.read_text())["cells"] for lesson in lessons())
+    cells = chain.from_iterable(
+        json.loads(lesson.read_text("utf-8"))["cells"] for lesson in lessons()
+    )
     return {
         stored_outputs.digest("".join(cell["source"])): cell["outputs"]
         for cell in cells
@@ -161,7 +163,7 @@ def _copy_kernel_wheels(folder: Path) -> dict[str, Path]:
 
 def download(requirements: list[str], folder: Path) -> dict[str, Path]:
     """Download Pyodide-compatible wheels from PyPI, and return their paths by package name."""
-    lock = json.loads((PYODIDE / "pyodide-lock.json").read_text())
+    lock = json.loads((PYODIDE / "pyodide-lock.json").read_text("utf-8"))
     platform = f"pyemscripten_{lock['info']['abi_version']}_wasm32"
     before = set(folder.glob("*.whl"))
     command = [JUPYTERLITE / "bin/python", "-m", "pip", "download", "-q", "--no-deps"]

@@ -45,7 +45,8 @@ def build(folder: Path, prefetch: list[str], played: list[str] | None = None) ->
     lessons = course.notebooks()
     (folder / "lessons/players").mkdir(parents=True, exist_ok=True)
     (folder / "site.css").write_text(
-        stylesheet() + (Path(__file__).with_name("templates") / "site.css").read_text()
+        stylesheet() + (Path(__file__).with_name("templates") / "site.css").read_text("utf-8"),
+        "utf-8",
     )
     _write_home_page(folder, course.lessons(), prefetch)
     _write_glossary(folder)
@@ -109,7 +110,7 @@ def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
 
 def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> None:
     """Write the home page, with the animation and the README's table of lessons."""
-    readme = (course.COURSE.parent / "README.md").read_text()
+    readme = (course.COURSE.parent / "README.md").read_text("utf-8")
     topics = {row["name"]: markdown2html(row["topics"]) for row in _ROW.finditer(readme)}
     with Simulation(3, seed=7) as simulation:
         simulation.run(split(simulation))
@@ -140,4 +141,4 @@ def _link_to_pages(html: str) -> str:
 
 
 def _write(path: Path, template: str, **values: object) -> None:
-    path.write_text(_TEMPLATES.get_template(template).render(values))
+    path.write_text(_TEMPLATES.get_template(template).render(values), "utf-8")

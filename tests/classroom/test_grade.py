@@ -49,7 +49,7 @@ def submit(student, sources, lesson=LESSON):
 
 def grade_class(*options, lesson=LESSON):
     assert app(["grade", "class", f"--lesson={number(lesson)}", *options]) == 0
-    with open("grades.csv") as file:
+    with open("grades.csv", encoding="utf-8") as file:
         return {row["student"]: row for row in csv.DictReader(file)}
 
 
@@ -68,7 +68,7 @@ def test_grades_mixed_class():
     folder = submit("zipped", solved).parent
     shutil.make_archive(str(folder), "zip", folder)
     shutil.rmtree(folder)
-    Path("class/broken.zip").write_text("not an archive")
+    Path("class/broken.zip").write_text("not an archive", encoding="utf-8")
 
     rows = grade_class("--seed=1234", "--feedback=feedback")
 
@@ -83,7 +83,7 @@ def test_grades_mixed_class():
         "rearranged": ("1", "1", "ok"),
         "zipped": ("1", "1", "ok"),
     }
-    assert "NOT YET" in Path("feedback/exits", LESSON.name).read_text()
+    assert "NOT YET" in Path("feedback/exits", LESSON.name).read_text(encoding="utf-8")
 
 
 @pytest.mark.slow

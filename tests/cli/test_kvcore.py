@@ -86,7 +86,7 @@ def test_doctor_finds_the_programs_that_lessons_use(monkeypatch, tmp_path):
 def test_doctor_reports_missing_package(monkeypatch):
     monkeypatch.setattr(doctor, "REQUIRED", ("no-such-package",))
     found = next(iter(doctor._check_packages()))
-    assert (found.verdict, found.text) == ("FAIL", "missing: make lab installs it")
+    assert (found.verdict, found.text) == ("FAIL", "missing: pip install . in the checkout")
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="it has another shell")

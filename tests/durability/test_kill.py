@@ -34,7 +34,6 @@ def kill_and_check(
     cut_from: int = 0,
     flags: tuple[str, ...] = (),
     end: Callable[[ServerUnderTest], None] = lambda server: server.process.kill(),
-    pass_fds: tuple[int, ...] = (),
 ) -> Model:
     """Kill a server under load `kills` times. Raise `LostError` if the store is wrong.
 
@@ -43,7 +42,7 @@ def kill_and_check(
     """
     model, random = Model(whole_history=kind == "kvcore"), Random(1)
     load = Load(model, random)
-    server = start(kind, store, *flags, pass_fds=pass_fds)
+    server = start(kind, store, *flags)
     try:
         for number in range(kills):
             if argv is not None and number == cut_from:
@@ -56,7 +55,7 @@ def kill_and_check(
                 flying = load.run(wire, ACKS + random.randrange(400), partial(end, server))
             assert flying > 0, "no writes were in flight"
             server.kill()
-            server = start(kind, store, *flags, pass_fds=pass_fds)
+            server = start(kind, store, *flags)
             with RawClient(server.port, CONNECT) as wire:
                 all_expired = number % EXPIRE_EVERY == EXPIRE_EVERY - 1
                 found = read_after_expiry(wire, model, all_expired=all_expired)

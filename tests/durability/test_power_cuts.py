@@ -29,18 +29,14 @@ def cut_and_check(tmp_path: Path, engine: str, *flags: str, cuts: int) -> tuple[
     if engine == "rocksdb":
         require("rocksdb")
     store, report, rng, lost = tmp_path / "store", tmp_path / "synced", Random(engine), [0]
-    fd = os.open(report, os.O_RDWR | os.O_CREAT, 0o600)
 
     def cut(server: ServerUnderTest) -> None:
         server.kill()
         lost.append(truncate_unsynced(store, report, rng))
         os.truncate(report, 0)
 
-    told = ("--engine", engine, "--synced-fd", str(fd), *flags)
-    try:
-        model = kill_and_check("kvcore", store, cuts, flags=told, end=cut, pass_fds=(fd,))
-    finally:
-        os.close(fd)
+    told = ("--engine", engine, "--synced-file", str(report), *flags)
+    model = kill_and_check("kvcore", store, cuts, flags=told, end=cut)
     return model, sum(lost)
 
 
@@ -65,9 +61,7 @@ def test_synced_logs_from_run_without_report_are_not_truncated(tmp_path: Path) -
         plain.sync()
     plain.close()
     before = {path.name: path.stat().st_size for path in store.glob("log.*")}
-    fd = os.open(report, os.O_RDWR | os.O_CREAT, 0o600)
-    AppendFile(ReportedFiles(OsFileSystem(store), SyncReport(fd))).close()
-    os.close(fd)
+    AppendFile(ReportedFiles(OsFileSystem(store), SyncReport(report))).close()
     assert len(before) > 2
     assert truncate_unsynced(store, report, Random(1)) == 0
     assert len(AppendFile(OsFileSystem(store))) == 40
@@ -79,13 +73,11 @@ def test_log_is_truncated_between_synced_length_and_end(tmp_path: Path) -> None:
     (tmp_path / "store" / "rocksdb" / "db").mkdir(parents=True)
     seen: dict[str, set[int]] = {name: set() for name in logs}
     report = tmp_path / "report"
-    fd = os.open(report, os.O_RDWR | os.O_CREAT, 0o600)
-    told = SyncReport(fd)
+    told = SyncReport(report)
     told.record_sync("log.00000002", 10**6)
     told.replace("rocksdb/", {"db/000009.log": 10**6})
     told.replace("rocksdb/", {"db/000012.log": 20})
     told.record_sync("log.00000003", 50)
-    os.close(fd)
     for seed in range(300):
         for name in (*logs, *kept):
             (tmp_path / "store" / name).write_bytes(b"x" * 60)

@@ -14,7 +14,6 @@ from typing import Any, NamedTuple
 
 import nats
 import nats.js
-import nats.js.errors
 import nats.js.kv
 
 CALL_S = 60.0  # an answer takes milliseconds

@@ -435,6 +435,6 @@ def test_api_level_lets_clients_ask_for_limit_markers(server):
 
 
 def test_deliberate_differences_are_documented():
-    rows = Path("docs/differences.md").read_text()
+    rows = Path("docs/differences.md").read_text(encoding="utf-8")
     for topic in ("unknown `$JS.API.…` subject", "concurrent CAS"):
         assert f"| {topic}" in rows

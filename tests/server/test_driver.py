@@ -455,7 +455,7 @@ class SystemClocks:
     def __init__(self, monkeypatch):
         self.date, self.ticks = 1_000 * SECOND_NS, 0
         monkeypatch.setattr("time.time_ns", lambda: self.date)
-        monkeypatch.setattr("kvcore.server.driver._read_monotonic_ns", lambda: self.ticks)
+        monkeypatch.setattr("kvcore.server.driver.read_monotonic_ns", lambda: self.ticks)
 
     def wait(self, seconds):
         self.date += seconds * SECOND_NS

@@ -88,7 +88,7 @@ def test_accepting_keeps_the_listen_backlog(run, max_sockets):
         listener.close()
         return struct.unpack_from("I", info, 28)[0]  # tcpi_sacked: a listener's backlog
 
-    kernel_limit = int(Path("/proc/sys/net/core/somaxconn").read_text())
+    kernel_limit = int(Path("/proc/sys/net/core/somaxconn").read_text(encoding="utf-8"))
     assert run(read_backlog()) == min(BACKLOG_COUNT, kernel_limit)
 
 

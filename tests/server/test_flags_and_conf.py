@@ -140,7 +140,7 @@ def test_http_monitoring_in_a_configuration_file(tmp_path, text, host, port):
 def test_usage_lists_every_supported_flag():
     text = flags.usage()
     for flag in flags.FLAGS:
-        if flag.kind != "unsupported" and flag.setting != "parent_fd":
+        if flag.kind != "unsupported":
             assert all(name in text for name in flag.names)
 
 

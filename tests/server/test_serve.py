@@ -1,7 +1,6 @@
 """End-to-end tests of a `kvcore serve` process, from startup to shutdown."""
 
 import json
-import os
 import signal
 import socket
 import subprocess
@@ -175,6 +174,11 @@ def test_reports_unwritable_store_directory(tmp_path):
     assert "Traceback" not in said
 
 
+def test_cluster_with_client_authentication_requires_a_route_secret():
+    cluster = ("-n", "n1", "--cluster", "127.0.0.1:-1", "--cluster_name=c", "--cluster_size=1")
+    assert "requires a route secret" in start_expecting_failure(*cluster, "--auth", "token")
+
+
 def test_bad_flags_and_files_end_with_code_1(tmp_path):
     assert start_expecting_failure("--bogus").count("\n") == 1
     (tmp_path / "c").write_text("bogus: 1")
@@ -257,19 +261,17 @@ def test_signal_flag_requires_pid_and_known_signal():
 
 
 def test_server_exits_with_parent_process(tmp_path):
-    reading, writing = os.pipe()
+    parent = subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE)
     process = subprocess.Popen(
-        [*SERVE_COMMAND, "-p", "-1", "-sd", str(tmp_path / "s"), "--parent-fd", str(reading)],
+        [*SERVE_COMMAND, "-p", "-1", "-sd", str(tmp_path / "s"), "--parent-pid", str(parent.pid)],
         stderr=subprocess.PIPE,
         text=True,
-        pass_fds=[reading],
     )
-    os.close(reading)
     assert process.stderr is not None
     for line in process.stderr:
         if "Server is ready" in line:
             break
-    os.close(writing)
+    parent.communicate(b"\n")
     _, rest = process.communicate(timeout=HANG_S)
     assert process.returncode == 0
     assert "started this server has exited" in rest

@@ -18,6 +18,7 @@ from tests.support.stores import (
     TINY_FLOOR_BYTES,
     apply,
     contents,
+    copy_open_store,
     damage_path,
     random_batch,
     read_files,
@@ -95,7 +96,7 @@ def make_rocks(directory, ending):
     with closing(rocks_store(live, 10**6)) as store:
         model = fill(store, rng, 30)
         if ending == "kill during flush":
-            shutil.copytree(live, directory)
+            copy_open_store(live, directory)
         store._rotate_wal()
         model = fill(store, rng, 30, model)
         eventually(lambda: len(list(live.glob("db/*.log"))) == 1, what="the flush")
@@ -103,7 +104,7 @@ def make_rocks(directory, ending):
             shutil.copy(next(live.glob("db/*.log")), directory / "db")
             shutil.copy(live / MARKER, directory)
         elif ending == "kill":
-            shutil.copytree(live, directory)
+            copy_open_store(live, directory)
     if ending == "stop":
         live.rename(directory)
     return model
@@ -147,7 +148,7 @@ def test_rocksdb_detects_hole_in_wal(tmp_path):
         assert wal.stat().st_size == 32 * 1024
         store.write(Batch([(b"c", b"")]))
         store.sync()
-        directory = shutil.copytree(tmp_path / "live", tmp_path / "killed")
+        directory = copy_open_store(tmp_path / "live", tmp_path / "killed")
     with (directory / "db" / wal.name).open("r+b") as file:
         file.write(bytes(4096))
     with pytest.raises(DamagedStoreError, match="only 0 of 3 synced"):

@@ -20,6 +20,7 @@ from tests.support.stores import contents
 
 FULL = OSError(errno.ENOSPC, "No space left on device")
 BROKEN = OSError(errno.EIO, "Input/output error")
+posix_only = pytest.mark.skipif(sys.platform == "win32", reason="needs file modes or symlinks")
 
 
 def write_and_sync(store):
@@ -47,6 +48,15 @@ def test_lock_excludes_same_and_other_processes(tmp_path):
     AppendFile(OsFileSystem(tmp_path)).close()
 
 
+def test_lock_ends_with_its_process(tmp_path):
+    program = (
+        "import os, sys\nfrom kvcore.storage.files import OsFileSystem\n"
+        "files = OsFileSystem(sys.argv[1])\nfiles.lock()\nos._exit(0)\n"
+    )
+    subprocess.run([sys.executable, "-c", program, str(tmp_path)], check=True)
+    AppendFile(OsFileSystem(tmp_path)).close()
+
+
 def test_power_cut_releases_simulated_lock():
     disk = SimulatedDisk(Random(1))
     AppendFile(disk)
@@ -56,6 +66,7 @@ def test_power_cut_releases_simulated_lock():
     AppendFile(disk)
 
 
+@posix_only
 def test_store_permissions_are_owner_only(tmp_path):
     directory = tmp_path / "new" / "store"
     AppendFile(OsFileSystem(directory)).close()
@@ -64,6 +75,7 @@ def test_store_permissions_are_owner_only(tmp_path):
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
+@posix_only
 def test_rejects_symlinked_directory(tmp_path):
     (tmp_path / "real").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "real")
@@ -71,6 +83,7 @@ def test_rejects_symlinked_directory(tmp_path):
         OsFileSystem(tmp_path / "link")
 
 
+@posix_only
 def test_rejects_symlinked_log(tmp_path):
     AppendFile(OsFileSystem(tmp_path / "store")).close()
     log = tmp_path / "store" / "log.00000001"
@@ -86,6 +99,7 @@ def test_rejects_file_as_directory(tmp_path):
         OsFileSystem(tmp_path / "file")
 
 
+@posix_only
 def test_rejects_read_only_directory():
     """Root ignores permissions, so the test switches to the user `nobody`."""
     with tempfile.TemporaryDirectory() as made:

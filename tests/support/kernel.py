@@ -1,14 +1,12 @@
 """A real IPython kernel, and a client that runs cells in it as JupyterLab does."""
 
-import tempfile
 import time
 from dataclasses import dataclass, field
-from pathlib import Path
 from queue import Empty
-from uuid import uuid4
 
 from jupyter_client.manager import KernelManager
 
+from kvcore.portable import choose_kernel_transport
 from tests.support.wait import HANG_S
 
 
@@ -26,22 +24,13 @@ class Reply:
     outputs: list[tuple[str, str]] = field(default_factory=list)
 
 
-def make_ipc_options() -> dict[str, str]:
-    """Return KernelManager options that use Unix sockets instead of TCP ports.
-
-    A kernel binds its ports a second after they are chosen, so another test could take them.
-    """
-    connection = Path(tempfile.gettempdir(), f"kernel-{uuid4()}.json")
-    return {"transport": "ipc", "connection_file": str(connection)}
-
-
 class Kernel:
     """One kernel process and a client of it."""
 
     def __init__(self, **environment: str) -> None:
         import os
 
-        self.manager = KernelManager(kernel_name="python3", **make_ipc_options())
+        self.manager = KernelManager(kernel_name="python3", **choose_kernel_transport())
         self.manager.start_kernel(env={**os.environ, **environment})
         self.client = self.manager.client()
         self.client.start_channels()

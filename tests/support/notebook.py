@@ -8,8 +8,8 @@ import nbformat
 from traitlets.config import Config
 
 from kvcore.lessons import COURSE
+from kvcore.portable import choose_kernel_transport
 from scripts.outputs import create_client
-from tests.support.kernel import make_ipc_options
 from tests.support.wait import HANG_S
 
 IGNORED_OUTPUT_TAGS = {"exercise", "nbval-ignore-output"}
@@ -25,7 +25,7 @@ def run(notebook: nbformat.NotebookNode, **environment: str) -> nbformat.Noteboo
             timeout=HANG_S,
             allow_errors=True,
             resources={"metadata": {"path": str(COURSE)}},
-            config=Config({"KernelManager": make_ipc_options()}),
+            config=Config({"KernelManager": choose_kernel_transport()}),
         )
         return client.execute(env=env)
 

@@ -36,6 +36,7 @@ cluster {{
   name: kvc
   listen: "127.0.0.1:{peers}"
   routes: [{routes}]
+  {route_login}
 }}
 """
 _TWO_ACCOUNTS = """
@@ -43,6 +44,7 @@ accounts {
   APP { jetstream: enabled, users: [{user: app, password: app}] }
   $SYS { users: [{user: sys, password: sys}] }
 }"""
+_ROUTE_LOGIN = "authorization { user: peer, password: peer }"
 _ONE_ACCOUNT = """
 authorization { users: [{user: app, password: app}, {user: sys, password: sys}] }"""
 
@@ -70,6 +72,7 @@ class ConfiguredCluster:
                 peers=peer_ports[name],
                 routes=", ".join(f'"nats://127.0.0.1:{port}"' for port in peer_ports.values()),
                 tags=", ".join(f'"{tag}"' for tag in (f"host:{name}", *tags)),
+                route_login="" if kind == "nats-server" else _ROUTE_LOGIN,
                 accounts=_TWO_ACCOUNTS if kind == "nats-server" else _ONE_ACCOUNT,
             )
             for name in self.names

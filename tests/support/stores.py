@@ -169,7 +169,14 @@ class _TrackedFile:
         self._file_lengths[self._name] = (self._length, self._length)
 
     def close(self):
-        self._file.close()
+        file, self._file = self._file, None
+        if file is not None:
+            file.close()
+
+
+def copy_open_store(source, target):
+    """Copy a store as a kill would leave it. On Windows, RocksDB's lock file can't be read."""
+    return shutil.copytree(source, target, ignore=shutil.ignore_patterns("LOCK"))
 
 
 class PowerCutDirectory(_FileSystemWrapper):
@@ -180,16 +187,23 @@ class PowerCutDirectory(_FileSystemWrapper):
         self._directory = Path(directory)
         self._rng = rng
         self._lengths = {}
+        self._opened = []
+
+    def _track(self, file, name, length):
+        self._opened.append(_TrackedFile(file, name, length, self._lengths))
+        return self._opened[-1]
 
     def create(self, name):
         self._lengths.pop(name, None)
-        return _TrackedFile(self._fs.create(name), name, 0, self._lengths)
+        return self._track(self._fs.create(name), name, 0)
 
     def append(self, name, length):
-        return _TrackedFile(self._fs.append(name, length), name, length, self._lengths)
+        return self._track(self._fs.append(name, length), name, length)
 
     def power_cut(self):
         self._fs.close()
+        while self._opened:
+            self._opened.pop().close()
         for path in self._directory.iterdir():
             size = path.stat().st_size
             synced, written = self._lengths.get(path.name, (size, size))
@@ -218,7 +232,7 @@ class RocksPowerCuts:
         self._store._db.cancel_all_background(wait=True)  # keep the files from changing
         before, lengths = self._current_directory(), dict(self._lengths)
         self._restart_count += 1
-        shutil.copytree(before, self._current_directory())
+        copy_open_store(before, self._current_directory())
         with suppress(StorageError):
             self._store.close()
         for path in sorted((self._current_directory() / "db").glob("*.log")):

@@ -20,6 +20,7 @@ from random import random
 from types import CodeType, FrameType
 from typing import TypeAlias
 
+from kvcore.portable import has_timer_signals, timer_signal
 from kvcore.sim.runtime import runner
 from kvcore.sim.runtime.coroutine_stack import is_library_file
 from kvcore.sim.runtime.loop import VirtualLoop
@@ -35,10 +36,7 @@ _LOOP_ITERATION_CODE = VirtualLoop.check_time.__code__
 @contextmanager
 def sampled(sampler: FrameSampler) -> Iterator[None]:
     """Call `sampler` with the running frame about 20 times per second inside this block."""
-    has_signals = threading.current_thread() is threading.main_thread() and hasattr(
-        signal, "setitimer"
-    )
-    sample = _sample_on_signals if has_signals else _sample_on_events
+    sample = _sample_on_signals if has_timer_signals() else _sample_on_events
     with _silence_lost_interrupts(), sample(sampler):
         yield
 
@@ -73,19 +71,11 @@ def interrupt(frame: FrameType | None) -> None:
 def _sample_on_signals(sampler: FrameSampler) -> Iterator[None]:
     """Sample on SIGALRM, and restore the previous timer on exit."""
     alarm = _AlarmHandler(sampler)
-    start = time.monotonic()
-    previous = signal.signal(signal.SIGALRM, alarm.on_tick)
-    delay, interval = signal.setitimer(signal.ITIMER_REAL, _TICK_SECONDS, _TICK_SECONDS)
-    try:
-        yield
-    finally:
-        alarm.is_stopped = True
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, previous)
-        alarm.line_hooks.close()
-        if delay:
-            remaining = max(_TICK_SECONDS, delay - (time.monotonic() - start))
-            signal.setitimer(signal.ITIMER_REAL, remaining, interval)
+    with alarm.line_hooks, timer_signal(alarm.on_tick, _TICK_SECONDS):
+        try:
+            yield
+        finally:
+            alarm.is_stopped = True
 
 
 class _SampleClock:
@@ -121,7 +111,7 @@ class _AlarmHandler:
         self.is_stopped = False
         self.line_hooks = ExitStack()
 
-    def on_tick(self, _signal: int, frame: FrameType | None) -> None:
+    def on_tick(self, number: int, frame: FrameType | None) -> None:
         """Take a sample, or interrupt code that has caught too many interrupts."""
         __tracebackhide__ = True
         if self.is_stopped:
@@ -140,7 +130,7 @@ class _AlarmHandler:
         # interrupt raised there. Randomly skip half of them to get past it.
         raises = not is_library_file(frame.f_code.co_filename) and random() < 0.5
         # Signal again at the next call or jump. Use `map`, as a direct call would consume it.
-        (_,) = map(interrupt_main, (signal.SIGALRM,))
+        (_,) = map(interrupt_main, (number,))  # type: ignore[arg-type]
         if raises:
             raise KeyboardInterrupt
 

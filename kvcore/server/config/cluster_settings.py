@@ -29,6 +29,7 @@ from msgspec.structs import replace
 from kvcore import limits
 from kvcore.limits import Nanos
 from kvcore.node.config import NATS_TIMERS, ClusterConfig, RaftTimers
+from kvcore.portable import IS_WINDOWS
 from kvcore.server.config.auth_settings import TlsSettings, read_tls
 from kvcore.server.config.conf import (
     ConfError,
@@ -223,7 +224,7 @@ def _read_secret(path: str) -> bytes:
             secret = file.read(limits.CLUSTER_SECRET_MAX_BYTES + 1).strip()
     except OSError as error:
         raise ClusterError(f"can't read the secret file {path}: {error.strerror}") from error
-    if stat.S_IMODE(mode) & 0o077:
+    if stat.S_IMODE(mode) & 0o077 and not IS_WINDOWS:  # Windows uses access control lists
         raise ClusterError(f"other users can access the secret file {path}: chmod 600 {path}")
     min_bytes, max_bytes = limits.CLUSTER_SECRET_MIN_BYTES, limits.CLUSTER_SECRET_MAX_BYTES
     if not min_bytes <= len(secret) <= max_bytes:

@@ -51,6 +51,7 @@ FLAGS: tuple[Flag, ...] = (
         ("tlskey", "tls_key", "private key for the server certificate"),
         ("tlscacert", "tls_ca", "CA certificate for verifying clients"),
         ("l log", "log_file", "write the log to this file"),
+        ("synced-file", "synced_file", "report each log's synced length to this file"),
         ("P pid", "pid_file", "write the process ID to this file"),
         ("ports_file_dir", "ports_dir", "write <name>_<pid>.ports to this directory"),
         ("sl signal", "signal", "signal a server: ldm|stop|quit|term|reopen=PID or PIDFILE"),
@@ -77,8 +78,7 @@ FLAGS: tuple[Flag, ...] = (
             "port for HTTP monitoring: /varz, /healthz (-1: any free one)",
         ),
         ("cluster_size", "cluster_size", "servers to bootstrap with (default: all routes, 2+)"),
-        ("parent-fd", "parent_fd", "exit when this pipe's other end closes"),
-        ("synced-fd", "synced_fd", "report each log's synced length to this file descriptor"),
+        ("parent-pid", "parent_pid", "exit when this process exits"),
     ),
     *_define_flags(
         "duration", ("sync-interval", "sync_interval", "time between fsyncs with --sync interval")
@@ -180,7 +180,7 @@ def usage() -> str:
     """Return the `--help` text."""
     lines = ["usage: kvcore serve [flags]", "", "Serves NATS clients and Key-Value buckets.", ""]
     for flag in FLAGS:
-        if flag.kind == "unsupported" or flag.setting == "parent_fd":
+        if flag.kind == "unsupported":
             continue
         names = ", ".join(map(_format_flag, flag.names))
         metavar = "" if flag.kind == "switch" else f" <{flag.kind}>"

@@ -87,8 +87,8 @@ class Settings(FrozenStruct):
     trace: bool = False
     consensus: MakeConsensus | None = None
     admin: bool = False
-    parent_fd: int = -1
-    synced_fd: int = -1
+    parent_pid: int = 0
+    synced_file: str = ""
     check_only: bool = False
     warnings: tuple[str, ...] = ()
 
@@ -125,6 +125,12 @@ def read(
         cluster = cluster_settings.validate(settings.cluster, name, jetstream=jetstream)
     except ClusterError as error:
         raise SettingsError(str(error)) from error
+    has_logins = settings.users or settings.nkeys or settings.token
+    if has_logins and not settings.allows_anonymous and not cluster.has_secret:
+        raise SettingsError(
+            "a cluster with client authentication requires a route secret, or any local user could "
+            "join it: set --cluster_secret_file, or `authorization` or `tls` in the cluster block"
+        )
     return replace(settings, cluster=cluster)
 
 

@@ -22,6 +22,7 @@ from contextlib import contextmanager, nullcontext
 from types import FrameType
 from typing import Any, TypeVar
 
+from kvcore.portable import interrupt_main_thread
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runtime.coroutine_stack import describe_wait
 from kvcore.sim.runtime.loop import VirtualLoop
@@ -186,7 +187,7 @@ def _handle_interrupts(
         if is_finished or not loop.awaits_idle:
             return
         if loop.is_busy(_BUSY_SECONDS):
-            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+            interrupt_main_thread()
         else:
             schedule_check()
 
