@@ -12,7 +12,6 @@ status table every second. Otherwise it prints a line for each change.
 To run a cluster on several machines, start `kvcore serve` on each one.
 """
 
-import shlex
 import signal
 import sys
 import time
@@ -33,6 +32,7 @@ from kvcore.cluster.local.supervisor import (
     collect_status,
     send_command,
 )
+from kvcore.portable import quote
 
 DIRECTORY = Path("kvcore-cluster")
 _REFRESH_SECONDS = 1.0
@@ -70,7 +70,7 @@ def up(
     console = Console()
     try:
         supervisor = Supervisor(servers, directory, flags or (), first_port=port)
-    except (SupervisorError, OSError) as error:
+    except (SupervisorError, OSError, ValueError) as error:
         raise _report_failure(str(error)) from error
     started_at = time.monotonic()
     try:
@@ -80,7 +80,7 @@ def up(
         state = "different clusters" if supervisor.fleet.is_split() else "one cluster"
         message = f"{servers} servers formed {state} in {elapsed:.1f} s: {urls}"
         console.print(message, highlight=False, soft_wrap=True)
-        quoted_directory = shlex.quote(str(directory.resolve()))
+        quoted_directory = quote(str(directory.resolve()))
         message = f"in another terminal, try: kvcore cluster kill n1 --dir {quoted_directory}"
         console.print(message, highlight=False, soft_wrap=True)
         _monitor(supervisor, console)

@@ -80,7 +80,7 @@ class Swap(Protocol):
 
 
 class ServerCard:
-    """A server's name, client URL and live status."""
+    """A server's name, live status and client URL, which includes any user and password."""
 
     def __init__(self, name: str, url: str, status: Callable[[], str]) -> None:
         self.name = name
@@ -629,9 +629,13 @@ class BaseCluster(ABC):
         await asyncio.sleep(_POLL_SECONDS)  # followers apply it after the next heartbeat
 
     def shell(self, command: str) -> None:
-        """Run a shell command with the `nats` CLI pointed at this cluster, and print its output.
+        """Run `nats …` or `echo … | nats …` against this cluster, and print the output.
 
         Requires real servers. Times, IDs and ports are masked to make the output reproducible.
+        Quotes work as in a POSIX shell, on every operating system.
+
+        Raises:
+            ValueError: The command runs another program, or uses other shell syntax.
 
         Example:
             >>> cluster.shell("nats kv ls")

@@ -9,9 +9,10 @@ from contextlib import suppress
 from pathlib import Path
 from random import SystemRandom
 from typing import Any
+from urllib.parse import urlsplit
 
 _ROOT = Path(__file__).resolve().parents[2]
-_CONNECT = b'CONNECT {"verbose":false,"headers":true,"no_responders":true,"protocol":0}\r\n'
+_CONNECT = {"verbose": False, "headers": True, "no_responders": True, "protocol": 0}
 _PORTS = range(12_000, 32_000)  # below the kernel's ephemeral port range
 
 _allocated_ports: dict[int, None] = {}  # never reused: a killed server needs its port back
@@ -73,7 +74,7 @@ def _shuffle_ports() -> Iterator[int]:
 
 
 def request(
-    port: int, subject: str, body: bytes = b"", *, within: float = 1.0, most: int = 1
+    url: str, subject: str, body: bytes = b"", *, within: float = 1.0, most: int = 1
 ) -> list[dict[str, Any]]:
     """Send a blocking NATS request, and return up to `most` JSON replies.
 
@@ -81,10 +82,12 @@ def request(
     """
     deadline = time.monotonic() + within
     replies: list[dict[str, Any]] = []
+    server = urlsplit(url)
+    options = json.dumps(_CONNECT | {"user": server.username or "", "pass": server.password or ""})
     try:
-        with socket.create_connection(("127.0.0.1", port), timeout=within) as connection:
-            line = f"SUB _INBOX.ask 1\r\nPUB {subject} _INBOX.ask {len(body)}\r\n"
-            connection.sendall(_CONNECT + line.encode() + body + b"\r\n")
+        with socket.create_connection((server.hostname, server.port or 0), within) as connection:
+            head = f"CONNECT {options}\r\nSUB _INBOX.ask 1\r\nPUB {subject} _INBOX.ask {len(body)}"
+            connection.sendall(b"%s\r\n%s\r\n" % (head.encode(), body))
             lines = connection.makefile("rb")
             while len(replies) < most and (remaining := deadline - time.monotonic()) > 0:
                 connection.settimeout(remaining)

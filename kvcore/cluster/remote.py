@@ -9,6 +9,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, TypeVar
+from urllib.parse import urlsplit
 
 from nats.aio.client import Client
 
@@ -51,7 +52,8 @@ class RealCluster(BaseCluster):
         self._loop = loop
         self.login = {name: options[name] for name in _LOGIN_OPTIONS if name in options}
         client = self._client_trace.create_client(self._operations)
-        await client.connect(**{"servers": self.urls, "error_cb": _on_client_error, **options})
+        options = {"servers": self.urls, "error_cb": _on_client_error, **options}
+        await client.connect(**options if self.login else _move_login_from_urls(options))
         self._clients.append(client)
         return client
 
@@ -70,15 +72,15 @@ class RealCluster(BaseCluster):
         return asyncio.run_coroutine_threadsafe(coroutine, loop)
 
     def shell(self, command: str) -> None:
-        """Run a shell command against these servers, and print its masked output."""
+        """Run a `nats` command against these servers, and print its masked output."""
         sys.stdout.write(self.shell_output(command))
 
     def shell_output(self, command: str) -> str:
-        """Run a shell command against these servers, and return its masked output."""
+        """Run a `nats` command against these servers, and return its masked output."""
         return terminal.mask_output(terminal.run(command, ",".join(self.urls)))
 
     def output(self, command: str) -> bytes:
-        """Run a shell command against these servers, and return its raw standard output."""
+        """Run a `nats` command against these servers, and return its raw standard output."""
         return terminal.output(command, ",".join(self.urls))
 
     def close(self) -> None:
@@ -93,6 +95,20 @@ class RealCluster(BaseCluster):
         for task in [task for task in _closing_tasks if task.done()]:
             del _closing_tasks[task]
         self._scope.forget(self)
+
+
+def _move_login_from_urls(options: dict[str, Any]) -> dict[str, Any]:
+    """Pass the URLs' user and password as options, so that nats-py uses them for every server.
+
+    Otherwise it discovers each server a second time, and tries to connect without a password.
+    """
+    urls = [options["servers"]] if isinstance(options["servers"], str) else options["servers"]
+    logins = {(urlsplit(url).username, urlsplit(url).password) for url in urls}
+    user, password = logins.pop() if len(logins) == 1 else (None, None)
+    if not password:
+        return options
+    bare_urls = [url.replace(f"{user}:{password}@", "") for url in urls]
+    return options | {"servers": bare_urls, "user": user, "password": password}
 
 
 async def _on_client_error(error: Exception) -> None:

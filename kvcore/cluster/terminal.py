@@ -1,29 +1,28 @@
-"""Run shell commands for notebooks, and mask the output that varies between runs.
+"""Run `nats` commands for notebooks, and mask the output that varies between runs.
 
-The command goes to a shell, with `NATS_URL` set to the cluster and `nats` on its PATH: the official
-CLI if it is installed (PATH, Go's bin directory, the checkout's `.tools/bin`), else kvcore's own
-commands under the same name. The configuration directory is empty, so a learner's own contexts have
-no effect.
+A command is `nats …` or `echo … | nats …`. It behaves as in a POSIX shell, but no shell runs it, so
+it works on Windows too. `nats` is the official CLI if it is installed (PATH, Go's bin directory,
+the checkout's `.tools/bin`), else kvcore's own commands. `NATS_URL` is set to the cluster. The
+configuration directory is empty, so a learner's own contexts have no effect.
 
 Dates, ages, round-trip times, server IDs, generated names, ports and URL credentials are masked,
 preserving table widths. The rest is unchanged: interleaved stdout and stderr, and any nonzero exit
 code. Commands run without a TTY.
 """
 
-import os
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Callable
 
 from kvcore import executables
 from kvcore.cluster import programs
 
 TIMEOUT_SECONDS = 60.0
 
+_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""")
 _DURATION = r"(?:\d+(?:\.\d+)?(?:ns|µs|ms)|\d+\.\d+s)"
 _MASKS: tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str]], ...] = (
     (re.compile(r"\b\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?"), lambda _m: "YYYY-MM-DD hh:mm:ss"),
@@ -66,17 +65,38 @@ def output(command: str, url: str) -> bytes:
 
 
 def _run(command: str, url: str, errors: int) -> subprocess.CompletedProcess[bytes]:
-    with _prepare_environment(url) as environment:
-        return subprocess.run(  # noqa: S602 - the learner's own command line
-            command,
-            shell=True,
-            env=environment,
-            stdin=subprocess.DEVNULL,
+    arguments, piped = _parse(command)
+    cli = official_cli()
+    program = [cli] if cli else [sys.executable, "-P", "-m", "kvcore.cli.main", "nats"]
+    with tempfile.TemporaryDirectory(prefix="kvcore-cli-") as home:
+        return subprocess.run(  # noqa: S603 - the learner's own command line
+            [*program, *arguments],
+            env=_build_environment(url, home),
+            input=piped,
             stdout=subprocess.PIPE,
             stderr=errors,
             timeout=TIMEOUT_SECONDS,
             check=False,
         )
+
+
+def _parse(command: str) -> tuple[list[str], bytes]:
+    """Return the arguments of `nats`, and its standard input."""
+    unquoted = _QUOTED.sub(lambda quoted: "_" * len(quoted[0]), command.strip())
+    pipe = unquoted.find("|")
+    before, after = command.strip()[: max(pipe, 0)], command.strip()[pipe + 1 :]
+    if unquoted.count("|") <= 1 and not re.search(r"[;&<>`(\n]", unquoted):
+        match shlex.split(before), shlex.split(after):
+            case [], ["nats", *arguments]:
+                return arguments, b""
+            case ["echo", "-n", *words], ["nats", *arguments]:
+                return arguments, " ".join(words).encode()
+            case ["echo", *words], ["nats", *arguments]:
+                return arguments, " ".join(words).encode() + b"\n"
+    raise ValueError(
+        f"Cannot run {command!r}. Use `nats …`, `echo … | nats …` or `echo -n … | nats …`, "
+        "and put arguments that contain any of | ; & < > ( in quotes."
+    )
 
 
 def official_cli() -> str | None:
@@ -87,24 +107,12 @@ def official_cli() -> str | None:
     )
 
 
-@contextmanager
-def _prepare_environment(url: str) -> Iterator[dict[str, str]]:
-    with tempfile.TemporaryDirectory(prefix="kvcore-cli-") as home:
-        alias = Path(home) / "nats"
-        cli = official_cli()
-        if cli is not None:
-            alias.symlink_to(cli)
-        else:
-            program = f'"{sys.executable}" -P -m kvcore.cli.main nats'
-            alias.write_text(f'#!/bin/sh\nexec {program} "$@"\n', encoding="utf-8")
-            alias.chmod(0o700)
-        base = programs.environment()
-        yield {name: value for name, value in base.items() if not name.startswith("NATS_")} | {
-            "NATS_URL": url,
-            "PATH": os.pathsep.join([home, os.environ.get("PATH", os.defpath)]),
-            "HOME": home,
-            "XDG_CONFIG_HOME": home,
-            "NO_COLOR": "1",
-            "TERM": "dumb",
-            "TZ": "UTC",
-        }
+def _build_environment(url: str, home: str) -> dict[str, str]:
+    inherited = programs.environment()
+    return {name: value for name, value in inherited.items() if not name.startswith("NATS_")} | {
+        "NATS_URL": url,
+        "XDG_CONFIG_HOME": home,
+        "NO_COLOR": "1",
+        "TERM": "dumb",
+        "TZ": "UTC",
+    }

@@ -13,10 +13,10 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from random import Random
-from signal import SIGKILL
 
 import pytest
 
+from kvcore.cluster.credentials import Credentials
 from kvcore.cluster.local.process_group import ProcessGroup
 from tests.durability.load import (
     CONFIG,
@@ -46,7 +46,7 @@ InjectFault = Callable[[ProcessGroup, list[str]], None]
 def kill(fleet: ProcessGroup, names: list[str]) -> None:
     """Send SIGKILL to all the named servers at once."""
     for name in names:
-        fleet.get_member(name).signal(SIGKILL)
+        fleet.get_member(name).process.kill()
     for name in names:
         fleet.crash(name)
 
@@ -161,7 +161,7 @@ def run_rounds(tmp_path: Path, engine: str, hurt: InjectFault, *flags: str, coun
     """Run `count` rounds. Raise `LostError` if the bucket doesn't match the model."""
     if engine == "rocksdb":
         require("rocksdb")
-    fleet = ProcessGroup(3, tmp_path, flags)
+    fleet = ProcessGroup(3, tmp_path, flags, Credentials(is_public=True))
     try:
         fleet.start()
         runner = Rounds(fleet, engine)

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from contextlib import closing
+from urllib.error import HTTPError
 
 import nats
 import pytest
@@ -59,6 +60,13 @@ def test_good_config_rolls_out_and_bad_config_rolls_back(example):
     table = example.state()["table"]
     assert "v3 for 50 %" in table
     assert "v3 for 100 %" not in table
+
+
+@pytest.mark.parametrize("header", [{"Host": "evil.example"}, {"Origin": "http://evil.example"}])
+def test_dashboard_rejects_other_websites(example, header):
+    with pytest.raises(HTTPError, match="403") as raised:
+        example.press("restart", **header)
+    raised.value.close()
 
 
 def test_services_reject_invalid_releases(example):

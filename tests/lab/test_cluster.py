@@ -260,7 +260,7 @@ def test_side_cluster_keeps_current_cluster_open(capsys):
         beside = Cluster.processes(1, auxiliary=True)
         try:
             assert await put_and_get(cluster) == b"value"
-            beside.shell("echo $NATS_URL")
+            beside.shell("nats kv ls")
             with pytest.raises(NotSupportedError, match="no real sockets"):
                 await beside.connect()
         finally:
@@ -268,7 +268,25 @@ def test_side_cluster_keeps_current_cluster_open(capsys):
         assert await put_and_get(cluster) == b"value"
 
     run(main)
-    assert capsys.readouterr().out == "nats://127.0.0.1:<port>\n"
+    assert capsys.readouterr().out == "No Key-Value buckets found\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "arguments", "piped"),
+    [
+        ("nats sub '$KV.>'", ["sub", "$KV.>"], b""),
+        ('echo "a | b"  c|nats kv put b k', ["kv", "put", "b", "k"], b"a | b c\n"),
+        ("echo -n on | nats kv put b 'a;b'", ["kv", "put", "b", "a;b"], b"on"),
+    ],
+)
+def test_commands_are_parsed_as_in_a_posix_shell(command, arguments, piped):
+    assert terminal._parse(command) == (arguments, piped)
+
+
+@pytest.mark.parametrize("command", ["", "ls", "nats a; nats b", "nats a > file", "nats a | cat"])
+def test_other_shell_syntax_is_rejected(command):
+    with pytest.raises(ValueError, match="Use `nats"):
+        terminal.run(command, "")
 
 
 @pytest.mark.slow
@@ -281,10 +299,10 @@ def test_external_nats_supports_clients_and_shell_but_not_crash(monkeypatch, cap
             cluster = Cluster.open()
             assert cluster.supported_methods == ("step_down", "disconnect", "shell")
             assert await put_and_get(cluster) == b"value"
-            assert repr(cluster) == "Cluster nats · nats://127.0.0.1:<port>"
+            assert repr(cluster) == "Cluster nats · nats://…@127.0.0.1:<port>"
             with pytest.raises(NotSupportedError, match="does not support crash"):
                 await cluster.crash()
-            cluster.shell("echo $NATS_URL")
+            cluster.shell("nats kv ls --names")
             kv = await (await cluster.connect()).jetstream().create_key_value(bucket="closed")
             cluster.close()
             for late in (cluster.connect, cluster.step_down, lambda: kv.put("key", b"")):
@@ -294,7 +312,7 @@ def test_external_nats_supports_clients_and_shell_but_not_crash(monkeypatch, cap
             servers.close()
 
     asyncio.run(run_and_close(main))
-    assert capsys.readouterr().out == "nats://127.0.0.1:<port>\n"
+    assert capsys.readouterr().out == "b\n"
 
 
 @pytest.mark.slow

@@ -1,16 +1,20 @@
 """Fault injection and core NATS routing in a cluster of real processes."""
 
 import asyncio
-import signal
+import json
 import subprocess
 import sys
 from contextlib import closing, suppress
 
 import nats
+import psutil
 import pytest
 
+from kvcore.cluster.credentials import Credentials
 from kvcore.cluster.local.process_group import ProcessGroup
 from kvcore.lab import Cluster
+from tests.support.raw_client import RawClient
+from tests.support.require import require
 from tests.support.servers import is_running
 from tests.support.wait import HANG_S, eventually
 
@@ -41,6 +45,29 @@ async def connect_to(cluster, name, **options):
     """Connect a client to the named server."""
     url = next(server.url for server in cluster.servers if server.name == name)
     return await cluster.connect(servers=[url], name=name, **options)
+
+
+@pytest.mark.parametrize(
+    "backend", ["processes", pytest.param("nats_processes", marks=pytest.mark.nats)]
+)
+def test_other_users_can_neither_connect_nor_read_the_secrets(backend):
+    if backend == "nats_processes":
+        require("go")
+    with closing(getattr(Cluster, backend)(3)) as cluster:
+        for member in cluster.members:
+            with RawClient(member.port, "{}") as wire:
+                wire.until("-ERR 'Authorization Violation'")
+            config = member.directory / "server.conf"
+            assert config.stat().st_mode & 0o777 == 0o600
+            settings = json.loads(config.read_bytes())
+            command_line = " ".join(psutil.Process(member.pid).cmdline())
+            for block in (settings, settings["cluster"]):
+                assert block["authorization"]["password"] not in command_line
+
+
+def test_flags_cannot_replace_the_generated_credentials():
+    with pytest.raises(ValueError, match=r"^--pass would replace"):
+        Cluster.processes(1, flags=["--pass=secret"])
 
 
 async def is_delivered(one, other, subject) -> bool:
@@ -153,7 +180,7 @@ def test_partition_applies_to_paused_server(three):
 
 
 def test_rejects_invalid_partition_groups(tmp_path):
-    fleet = ProcessGroup(3, tmp_path)
+    fleet = ProcessGroup(3, tmp_path, (), Credentials())
     with pytest.raises(ValueError, match="no server or client 'n9'; choose from n1, n2, n3"):
         fleet.partition([["n9"]])
     with pytest.raises(ValueError, match="n1 is in two groups"):
@@ -227,7 +254,7 @@ def test_power_cut_loses_unsynced_writes():
 
 
 def test_sigterm_stops_server_and_removes_port_files(three):
-    three.members[0].end(signal.SIGTERM)
+    three.members[0].stop()
     assert three.servers[0].status == "crashed"
     left = [each.name for each in three.members[0].directory.iterdir()]
     assert not [name for name in left if name.endswith((".ports", ".admin"))]

@@ -6,7 +6,6 @@ course/kvcourse/exercises/lesson16_real_nats/answers.json.
 
 import asyncio
 import json
-from signal import SIGKILL, SIGTERM
 
 import pytest
 from nats.errors import Error as NatsError
@@ -17,9 +16,9 @@ from kvcourse.exercises.lesson16_real_nats import a_replica_health
 from tests.support.require import require
 
 UP = (True, False)  # current, offline
-SITUATIONS = (  # signal, label, and the follower's status immediately and after 10 s
-    (SIGKILL, "killed", UP, (False, False)),
-    (SIGTERM, "stopped", (True, True), (False, True)),
+SITUATIONS = (  # method, label, and the follower's status immediately and after 10 s
+    ("kill", "killed", UP, (False, False)),
+    ("stop", "stopped", (True, True), (False, True)),
 )
 LONGEST_SECONDS = 120
 
@@ -66,10 +65,10 @@ async def record(alone, three):
     down = next(each for each in three.members if each.name not in leads)
     stay = [each.url for each in three.servers if each.name != down.name]
     info = make_info_requester(await three.connect(servers=stay))
-    for signal, verb, at_first, later in SITUATIONS:
+    for method, verb, at_first, later in SITUATIONS:
         for name in ("routes", "flags"):
             replies["three servers, all up"] = await answer(info, name, UP)
-        down.end(signal)
+        getattr(down, method)()
         replies[f"a server was just {verb}"] = await answer(info, "routes", at_first)
         replies[f"a server was {verb} a while ago"] = await answer(info, "flags", later)
         await three.restart(down.name)

@@ -24,7 +24,7 @@ class FleetExample:
             command = [sys.executable, str(HOME / "fleet.py"), "--port=0"]
             self.process = subprocess.Popen(command, env=env, stdout=out, stderr=out)
         self.url = eventually(self._page)
-        self.servers = re.search("The servers: (.*)", log.read_text())[1].split(",")
+        self.servers = re.search("NATS_URL=(.*)", log.read_text())[1].split(",")
         eventually(lambda: self.versions().keys() == NAMES)
 
     def _page(self):
@@ -39,9 +39,11 @@ class FleetExample:
     def versions(self):
         return {name: service["version"] for name, service in self.state()["services"].items()}
 
-    def press(self, button):
+    def press(self, button, **headers):
         body, kind = json.dumps({"do": button}).encode(), {"Content-Type": "application/json"}
-        with urllib.request.urlopen(urllib.request.Request(f"{self.url}/state", body, kind)):
+        with urllib.request.urlopen(
+            urllib.request.Request(f"{self.url}/state", body, kind | headers)
+        ):
             return
 
     def roll_out(self, button, version):

@@ -14,7 +14,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import cache
 from pathlib import Path
-from signal import SIGKILL, SIGTERM
 from typing import Any
 
 import psutil
@@ -59,7 +58,7 @@ class ServerUnderTest(ServerProcess):
         watchdog = _get_watchdog()
         # The log is kept away from the store, because some tests fill the store's disk.
         log_directory = Path(tempfile.mkdtemp(dir=watchdog.directory))
-        super().__init__(name, log_directory, (), port, watchdog=watchdog)
+        super().__init__(name, log_directory, (), port, environment=watchdog.environment)
         self.kind, self.store, self.host = kind, store, ""
 
     @property
@@ -84,13 +83,9 @@ class ServerUnderTest(ServerProcess):
             return line
         raise ServerFailedError("\n".join([f"{self.kind} exited. Its log:", *self.lines[-40:]]))
 
-    def kill(self) -> None:
-        """Send SIGKILL and wait for the process to exit."""
-        self.end(SIGKILL)
-
     def stop(self) -> int:
         """Send SIGTERM and return the exit code."""
-        self.end(SIGTERM)
+        super().stop()
         return self.process.returncode
 
     def rss(self) -> int:
@@ -106,7 +101,6 @@ def start(
     config: str | None = None,
     name: str = "interop",
     port: int = -1,
-    pass_fds: Sequence[int] = (),
 ) -> ServerUnderTest:
     """Start a server on `store` and wait until it accepts clients.
 
@@ -122,7 +116,7 @@ def start(
     server = ServerUnderTest(kind, store, name, port)
     with ExitStack() as on_failure:
         on_failure.callback(server.kill)
-        server.spawn(argv or command(kind), flags, pass_fds)
+        server.spawn(argv or command(kind), flags)
         address = server.wait_for("Listening for client connections on").split()[-1]
         host, _, bound_port = address.rpartition(":")
         server.host, server.port = host, int(bound_port)

@@ -34,7 +34,7 @@ class ConfigClient:
         self._confirmed_at = 0.0
         self._bucket_created = ""  # the bucket's creation time
         with suppress(OSError, ValueError, LookupError, TypeError):
-            cached = json.loads(file.read_text())
+            cached = json.loads(file.read_bytes())
             if not validate_release(cached["release"]):
                 self.revision, self._bucket_created = cached["revision"], cached.get("bucket", "")
                 self.release, self._confirmed_at = cached["release"], cached["confirmed_at"]
@@ -76,5 +76,5 @@ class ConfigClient:
             "confirmed_at": self._confirmed_at,
         }
         temporary = self._file.with_suffix(".new")
-        temporary.write_text(json.dumps(cached))
+        temporary.write_text(json.dumps(cached), "utf-8")
         temporary.replace(self._file)

@@ -11,7 +11,6 @@ import argparse
 import asyncio
 import json
 import os
-import subprocess
 import sys
 import tempfile
 import time
@@ -30,6 +29,7 @@ from tornado.web import Application, HTTPError, RequestHandler
 
 from kvcore.cluster import BaseCluster, Cluster, run
 from kvcore.cluster.local.watchdog import Watchdog
+from kvcore.portable import start_detached
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import Run, begin_at, fleet_view
 from kvcore.viz.palette import stylesheet
@@ -77,14 +77,13 @@ class DemoFleet:
             await publish(self.kv, BUILT_IN | {"by": "fleet.py"}, 0)
         await self.monitor.listen(connection)
         # The URL may contain a password, and command lines are visible to all local users.
-        os.environ["NATS_URL"] = ",".join(self.cluster.urls)
+        environment = self._watchdog.environment | {"NATS_URL": ",".join(self.cluster.urls)}
         command = [sys.executable, str(HERE / "service.py")]
         for index, name in enumerate(NAMES):
             flags = [f"--name={name}", f"--place={index * 100 // len(NAMES)}"]
             flags += [f"--memory={MEMORY_MB[name[0]]}", f"--dir={self.directory}"]
             with (self.directory / f"{name}.log").open("ab") as log:
-                popen = partial(subprocess.Popen, stdout=log, stderr=log, start_new_session=True)
-                self._watchdog.start([*command, *flags], popen)
+                start_detached([*command, *flags], stdout=log, stderr=log, env=environment)
         self._tasks |= {
             asyncio.create_task(track())
             for track in (self._track_services, self._track_releases, self._track_leader)
@@ -195,15 +194,26 @@ def describe_release(value: bytes, before: bytes) -> str:
     return f"back to v{version}" if is_rollback else f"v{version} for all"
 
 
-class Page(RequestHandler):
+class LocalHandler(RequestHandler):
+    """A handler that other websites can't reach, even if their name resolves to this machine."""
+
+    def prepare(self) -> None:
+        """Reject a request for another host, or from another origin."""
+        own_origin = f"http://{self.request.host}"
+        is_same_origin = self.request.headers.get("Origin", own_origin) == own_origin
+        if self.request.host_name not in ("127.0.0.1", "localhost") or not is_same_origin:
+            raise HTTPError(403)
+
+
+class Page(LocalHandler):
     """The handler for the dashboard page."""
 
     def get(self) -> None:
         """Serve the HTML with the diagram style sheet inlined."""
-        self.write((HERE / "page.html").read_text().replace("/* colors */", stylesheet()))
+        self.write((HERE / "page.html").read_text("utf-8").replace("/* colors */", stylesheet()))
 
 
-class State(RequestHandler):
+class State(LocalHandler):
     """The handler for the dashboard's state and actions."""
 
     def initialize(self, fleet: DemoFleet) -> None:
@@ -245,7 +255,7 @@ async def main(port: int) -> None:
             sockets = bind_sockets(port, "127.0.0.1")
             pages = Application([("/", Page), ("/state", State, {"fleet": fleet})])
             HTTPServer(pages).add_sockets(sockets)
-            print(f"The servers: {','.join(cluster.urls)}")
+            print(f"The servers: NATS_URL={','.join(cluster.urls)}")
             address = f"http://127.0.0.1:{sockets[0].getsockname()[1]}"
             print(f"Open {address} to start a rollout. Press Ctrl-C to stop.", flush=True)
             await asyncio.Event().wait()

@@ -10,6 +10,7 @@ services would keep their cached release.
 import argparse
 import asyncio
 import json
+import os
 import time
 import uuid
 from contextlib import suppress
@@ -155,11 +156,10 @@ async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("config", nargs="?", type=json.loads, help="the configuration, as JSON")
     parser.add_argument("--back", action="store_true", help="roll back the rollout in progress")
-    parser.add_argument("--url", default="nats://127.0.0.1:4222", help="comma-separated URLs")
     args = parser.parse_args()
     if (args.config is None) != args.back:
         parser.error("give a configuration, or --back")
-    connection = await nats.connect(args.url.split(","))
+    connection = await nats.connect(os.environ.get("NATS_URL", "nats://127.0.0.1:4222").split(","))
     kv = await connection.jetstream().key_value(BUCKET)
     if args.back:
         print(await roll_back(kv, getuser()))

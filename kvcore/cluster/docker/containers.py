@@ -26,8 +26,10 @@ from typing import Any
 
 from kvcore.cluster import replicas
 from kvcore.cluster.base import ServerCard, complete_partition
+from kvcore.cluster.credentials import CONFIG_FILE, Credentials, check_flags
 from kvcore.cluster.docker import engine, images
 from kvcore.cluster.local.process_group import START_SECONDS
+from kvcore.cluster.local.watchdog import CleanupProcess
 from kvcore.cluster.programs import free_ports, request
 from kvcore.cluster.remote import RealCluster
 
@@ -35,8 +37,7 @@ _POLL_SECONDS = 0.02
 _REQUEST_SECONDS = 0.5
 _ATTEMPTS = 3  # a port that was free may be taken when the container starts
 _STATES = {"running": "up", "paused": "paused", "restarting": "starting"}
-_USER = 10001
-_SECRET = "peers.secret"
+_USER_IDS = {"kvcore": 10001, "nats": 0}  # as whom each image runs
 
 
 class DockerCluster(RealCluster):
@@ -49,15 +50,16 @@ class DockerCluster(RealCluster):
     ) -> None:
         if servers < 1:
             raise ValueError("a cluster needs at least one server")
+        check_flags(flags)
         self._engine = engine.connect()
         self._image = images.ensure_image(self._engine, image)
         self._kind = "nats" if image == "nats" else "kvcore"
         self.name = f"kvcore-{secrets.token_hex(4)}"
         self._flags = flags
         self._size = servers  # at bootstrap
-        self._secret = secrets.token_hex(32).encode()
+        self._credentials = Credentials()
         self._closed = False
-        self._reaper = engine.Reaper(self.name)
+        self._reaper = CleanupProcess(engine.__name__, self.name)
         super().__init__(**options)
         atexit.register(self.close)
         try:
@@ -79,9 +81,12 @@ class DockerCluster(RealCluster):
     def servers(self) -> Sequence[ServerCard]:
         """The name, URL and status of each container."""
         return [
-            ServerCard(name, f"nats://127.0.0.1:{self._ports[name]}", self._bind_status(name))
+            ServerCard(name, self._get_url(name), self._bind_status(name))
             for name in self._containers
         ]
+
+    def _get_url(self, name: str) -> str:
+        return self._credentials.format_url(self._ports[name])
 
     def _bind_status(self, name: str) -> Callable[[], str]:
         def get_status() -> str:
@@ -126,16 +131,13 @@ class DockerCluster(RealCluster):
 
     def _create_container(self, name: str) -> Any:
         port, names = self._ports[name], list(self._ports)
-        argv = [*("-n", name, "--client_advertise", f"127.0.0.1:{port}")]
+        argv = ["-n", name, "-c", f"/data/{CONFIG_FILE}", "--client_advertise", f"127.0.0.1:{port}"]
         if len(names) > 1:
-            routes = ",".join(f"nats://{_format_alias(peer)}:6222" for peer in names)
-            argv += ["--cluster", "nats://0.0.0.0:6222", "--cluster_name", "kvcore"]
-            argv += ["--routes", routes, "--cluster_advertise", f"{_format_alias(name)}:6222"]
+            argv += ["--cluster_advertise", f"{_format_alias(name)}:6222"]
         if self._kind == "nats":
             argv += ["-js", "-sd", "/data"]
         elif len(names) > 1:
             argv += ["--cluster_size", str(self._size)]
-            argv += ["--cluster_secret_file", f"/data/{_SECRET}"]
         container = self._engine.containers.create(
             self._image,
             [*argv, *self._flags],
@@ -147,11 +149,13 @@ class DockerCluster(RealCluster):
             dns=["127.0.0.1"],  # keep lookups of a stopped server's alias local
             cap_drop=["ALL"],
             security_opt=["no-new-privileges"],
-            read_only=True,  # except for the volume
+            read_only=True,
+            mounts=[{"Type": "volume", "Target": "/data"}],  # the official NATS image has none
             tmpfs={"/tmp": ""},  # noqa: S108 - the container's own
         )
-        if self._kind == "kvcore" and len(names) > 1:
-            container.put_archive("/data", _build_archive(_SECRET, self._secret))
+        routes = [f"{_format_alias(peer)}:6222" for peer in names]
+        config = self._credentials.format_config("0.0.0.0:6222", routes)
+        container.put_archive("/data", _build_archive(CONFIG_FILE, config, _USER_IDS[self._kind]))
         self._networks["peers"].connect(container, aliases=[_format_alias(name)])
         return container
 
@@ -162,7 +166,7 @@ class DockerCluster(RealCluster):
             log_tail = container.logs(tail=30).decode("utf-8", "replace")
             raise RuntimeError(f"{name} did not start:\n{log_tail}")
         self._read_port(name)
-        return bool(request(self._ports[name], "$JS.API.INFO", within=_REQUEST_SECONDS))
+        return bool(request(self._get_url(name), "$JS.API.INFO", within=_REQUEST_SECONDS))
 
     def _read_port(self, name: str) -> None:
         """Refresh the published port, which Docker may change when a network is reconnected."""
@@ -174,7 +178,7 @@ class DockerCluster(RealCluster):
         """Return whether every running server can reach the meta group's leader."""
         for name in self._containers:
             if self._bind_status(name)() == "up":
-                replies = request(self._ports[name], "$JS.API.INFO", within=_REQUEST_SECONDS)
+                replies = request(self._get_url(name), "$JS.API.INFO", within=_REQUEST_SECONDS)
                 if not replies or "error" in replies[0]:
                     return False
         return True
@@ -309,11 +313,11 @@ def _format_alias(name: str) -> str:
     return f"peer-{name}"
 
 
-def _build_archive(name: str, content: bytes) -> bytes:
-    """Build a tar archive with one file that only the server's user can read."""
-    buffer = io.BytesIO()
+def _build_archive(name: str, text: str, owner: int) -> bytes:
+    """Build a tar archive with one file that only the user ID `owner` can read."""
+    buffer, content = io.BytesIO(), text.encode()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         entry = tarfile.TarInfo(name)
-        entry.size, entry.mode, entry.uid, entry.gid = len(content), 0o400, _USER, _USER
+        entry.size, entry.mode, entry.uid, entry.gid = len(content), 0o400, owner, owner
         tar.addfile(entry, io.BytesIO(content))
     return buffer.getvalue()

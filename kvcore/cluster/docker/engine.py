@@ -4,26 +4,24 @@ Every resource is labeled with its cluster and the process that created it:
 
     kvcore.cluster = kvcore-3f2a9c      kvcore.owner = <this machine>:<process id>
 
-Closing a cluster removes its containers, volumes and networks. If the kernel is killed, a `Reaper`
-process sees its pipe close and removes them. If both are killed, `clean` finds the leftovers by
-label. Images are kept for reuse.
+Closing a cluster removes its containers, volumes and networks. If the kernel is killed, a helper
+process sees its pipe close and removes them (`reap`). If both are killed, `clean` finds the
+leftovers by label. Images are kept for reuse.
 """
 
 import os
 import platform
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from kvcore.cluster.programs import environment
+import psutil
 
 CLUSTER = "kvcore.cluster"
 OWNER = "kvcore.owner"
 _ENGINE_SECONDS = 120  # stopping a container or importing an image can be slow
-_REAP_SECONDS = 60.0
 
 
 class NoEngineError(RuntimeError):
@@ -135,13 +133,7 @@ def is_orphan(owner: str) -> bool:
     machine, _, pid = owner.rpartition(":")
     if machine != platform.node() or not pid.isdigit():
         return False
-    try:
-        os.kill(int(pid), 0)
-    except ProcessLookupError:
-        return True
-    except PermissionError:
-        return False
-    return False
+    return not psutil.pid_exists(int(pid))
 
 
 def clean(client: Any, *, all_owners: bool = False) -> list[str]:
@@ -151,30 +143,6 @@ def clean(client: Any, *, all_owners: bool = False) -> list[str]:
     for name in names:
         remove(client, name)
     return names
-
-
-class Reaper:
-    """A helper process that removes a cluster's resources when its parent exits."""
-
-    def __init__(self, cluster: str) -> None:
-        self._process = subprocess.Popen(  # noqa: S603 - our own program
-            [sys.executable, "-P", "-m", "kvcore.cluster.docker.engine", cluster],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
-            env=environment(),
-        )
-
-    def end(self) -> None:
-        """Trigger the cleanup, and wait for the helper process to exit."""
-        assert self._process.stdin is not None
-        self._process.stdin.close()
-        try:
-            self._process.wait(_REAP_SECONDS)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
 
 
 def reap(cluster: str) -> None:

@@ -1,7 +1,7 @@
 """A cluster of local nats-server processes, which exit with the notebook's kernel.
 
 It uses `process_group.py` with the flags that kvcore and nats-server share. nats-server has no
-`--parent-fd`, so a watchdog kills it when this process exits (`watchdog.py`). It keeps its default
+`--parent-pid`, so a watchdog kills it when this process exits (`watchdog.py`). It keeps its default
 fsync interval of two minutes.
 
 `power_cut` is not supported, because nats-server does not report how much of a file is synced.

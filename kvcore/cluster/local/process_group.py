@@ -15,9 +15,9 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from random import Random
-from signal import SIGCONT, SIGKILL, SIGTERM
 
 from kvcore.cluster.base import complete_partition
+from kvcore.cluster.credentials import Credentials, check_flags
 from kvcore.cluster.local.server_process import AdminError, ServerProcess
 from kvcore.cluster.programs import free_ports, request
 
@@ -34,23 +34,26 @@ class ProcessGroup:
         self,
         count: int,
         directory: Path,
-        flags: Sequence[str] = (),
+        flags: Sequence[str],
+        credentials: Credentials,
         *,
         first_port: int = -1,
-        make: Callable[[str, Path, Sequence[str], int], ServerProcess] = ServerProcess,
+        make: Callable[..., ServerProcess] = ServerProcess,
     ) -> None:
-        peers = free_ports(count) if count > 1 else []
+        check_flags(flags)
+        routes = [f"127.0.0.1:{port}" for port in free_ports(count)]
         clients = free_ports(count) if first_port < 0 else range(first_port, first_port + count)
-        routes = ",".join(f"nats://127.0.0.1:{port}" for port in peers)
         self.members = [
             make(
                 f"n{index + 1}",
                 directory / f"n{index + 1}",
-                (*_build_cluster_flags(peers, index, routes), *flags),
+                flags,
                 clients[index],
+                config=credentials.format_config(routes[index], routes),
             )
             for index in range(count)
         ]
+        self._credentials = credentials
         self._cuts: dict[str, _Cut] = {}
         self._applied: dict[str, _Cut] = {}  # last sent to each server
         self._random = Random(0)  # picks the truncation points of a power cut, repeatably
@@ -66,6 +69,10 @@ class ProcessGroup:
         if name is None:
             raise ValueError(f"specify a server; choose from {names}")
         raise ValueError(f"no server {name!r}; choose from {names}")
+
+    def get_url(self, process: ServerProcess) -> str:
+        """Return a server's client URL, with the password if there is one."""
+        return self._credentials.format_url(process.port)
 
     # Startup.
 
@@ -93,7 +100,7 @@ class ProcessGroup:
         """Return whether every running server can reach the meta group's leader."""
         up = [process for process in self.members if process.status == "up"]
         for process in up:
-            replies = request(process.port, "$JS.API.INFO", within=_REQUEST_SECONDS)
+            replies = request(self.get_url(process), "$JS.API.INFO", within=_REQUEST_SECONDS)
             if not replies or "error" in replies[0]:
                 return False
         return bool(up)
@@ -104,7 +111,9 @@ class ProcessGroup:
             "rejected_servers" in reply.get("data", {})
             for process in self.members
             if process.status == "up"
-            for reply in request(process.port, "$SYS.REQ.SERVER.PING.JSZ", within=_REQUEST_SECONDS)
+            for reply in request(
+                self.get_url(process), "$SYS.REQ.SERVER.PING.JSZ", within=_REQUEST_SECONDS
+            )
         )
 
     def wait(self, condition: Callable[[], bool], within: float = START_SECONDS) -> None:
@@ -120,9 +129,9 @@ class ProcessGroup:
     # Server faults.
 
     def crash(self, name: str | None) -> None:
-        """Kill a server with SIGKILL."""
+        """Kill a server."""
         process = self.get_member(name)
-        process.end(SIGKILL)
+        process.kill()
         self._applied.pop(process.name, None)
 
     def power_cut(self, name: str | None) -> int:
@@ -137,29 +146,28 @@ class ProcessGroup:
         This does not wait for the server to accept clients; poll `is_listening` for that.
         """
         process = self.get_member(name)
-        process.end(SIGTERM)
+        process.stop()
         self._applied.pop(process.name, None)
         process.start()
         return process.name
 
     def pause(self, name: str | None) -> None:
-        """Freeze a server with SIGSTOP."""
+        """Suspend a server."""
         process = self.get_member(name)
         process.freeze()
 
     def resume(self, name: str | None) -> None:
-        """Resume a server with SIGCONT, and apply the current partition."""
+        """Resume a server, and apply the current partition."""
         process = self.get_member(name)
         process.resume()
         self._apply_partition(process.name)
 
     def end(self) -> None:
-        """Stop all servers with SIGTERM, including paused ones."""
+        """Stop all servers, including paused ones."""
         for process in self.members:
-            process.signal(SIGTERM)
-            process.signal(SIGCONT)
+            process.request_stop()
         for process in self.members:
-            process.end(SIGTERM)
+            process.stop()
 
     # Network faults.
 
@@ -203,10 +211,3 @@ class ProcessGroup:
         except AdminError:
             if process.status == "up":
                 raise
-
-
-def _build_cluster_flags(peers: Sequence[int], index: int, routes: str) -> tuple[str, ...]:
-    if not peers:
-        return ()
-    location = f"nats://127.0.0.1:{peers[index]}"
-    return "--cluster", location, "--cluster_name", "kvcore", "--routes", routes

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from kvcore.cluster.base import ServerCard
+from kvcore.cluster.credentials import Credentials
 from kvcore.cluster.local.process_group import ProcessGroup
 from kvcore.cluster.local.server_process import ServerProcess
 from kvcore.cluster.local.watchdog import Watchdog
@@ -38,9 +39,8 @@ class LocalCluster(RealCluster):
         self._closed = False
         self._watchdog = watchdog = Watchdog(directory)
         try:
-            self._fleet = ProcessGroup(
-                servers, directory, flags, make=partial(make, watchdog=watchdog)
-            )
+            make = partial(make, environment=watchdog.environment)
+            self._fleet = ProcessGroup(servers, directory, flags, Credentials(), make=make)
         except BaseException:
             watchdog.end()
             raise
@@ -71,14 +71,14 @@ class LocalCluster(RealCluster):
         return [
             ServerCard(
                 process.name,
-                f"nats://127.0.0.1:{process.port}",
+                self._fleet.get_url(process),
                 lambda process=process: process.status,  # type: ignore[misc]
             )
             for process in self.members
         ]
 
     async def crash(self, name: str | None = None) -> None:
-        """Kill a server with SIGKILL. The page cache survives."""
+        """Kill a server's process. The page cache survives."""
         self._fleet.crash(name)
 
     async def restart(self, name: str | None = None) -> None:
@@ -87,11 +87,11 @@ class LocalCluster(RealCluster):
         await asyncio.to_thread(self._fleet.wait, lambda: self._fleet.is_listening(started))
 
     async def pause(self, name: str | None = None) -> None:
-        """Freeze a server with SIGSTOP."""
+        """Suspend a server's process."""
         self._fleet.pause(name)
 
     async def resume(self, name: str | None = None) -> None:
-        """Resume a server with SIGCONT."""
+        """Resume a paused server."""
         self._fleet.resume(name)
 
     def close(self) -> None:

@@ -1,9 +1,9 @@
 """Manage one `kvcore serve` child process.
 
-The server watches a pipe from this process (`--parent-fd`) and exits when it closes, however this
-process ends. It runs in its own session, so interrupting a cell does not interrupt it.
+The server exits with this process (`--parent-pid`), however this process ends. Interrupting a cell
+does not interrupt it.
 
-The server reports each log's synced length to a file (`--synced-fd`), so that a power cut can
+The server reports each log's synced length to a file (`--synced-file`), so that a power cut can
 truncate the log at a random point after it. It also accepts admin commands (`--admin`), such as
 dropping a peer's traffic.
 """
@@ -12,22 +12,23 @@ import json
 import os
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from random import Random
-from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
-from typing import Any
 
-from kvcore.cluster.local.watchdog import Watchdog
-from kvcore.cluster.programs import environment
+import psutil
+
+from kvcore import portable
+from kvcore.cluster import programs
+from kvcore.cluster.credentials import CONFIG_FILE
+from kvcore.cluster.local.watchdog import kill_all
 from kvcore.server.admin import AdminError, send_admin_command
 from kvcore.server.sync_report import truncate_unsynced
+from kvcore.storage.files import write_private_file
 
 SERVE_COMMAND = (sys.executable, "-P", "-m", "kvcore.cli.main", "serve")
 _STOP_SECONDS = 60.0  # after this, the server is considered hung
-_FREEZE_SECONDS = 10.0
 
 
 class ServerProcess:
@@ -40,16 +41,17 @@ class ServerProcess:
         flags: Sequence[str],
         port: int = -1,
         *,
-        watchdog: Watchdog | None = None,
+        config: str = "",
+        environment: Mapping[str, str] | None = None,
     ) -> None:
         self.name = name
         self.port = port
         self.paused = False
         self.directory = directory
         self._flags = flags
-        self._watchdog = watchdog
+        self._config = config
+        self._environment = environment or programs.environment()
         self.process: subprocess.Popen[bytes] | None = None
-        self._lifeline = -1
 
     @property
     def status(self) -> str:
@@ -67,37 +69,29 @@ class ServerProcess:
         """Start the process without waiting; poll `ready` until it accepts clients."""
         assert self.status == "crashed", f"{self.name} is already running"
         self.directory.mkdir(exist_ok=True, mode=0o700)
-        store = self.directory / "store"
-        self._launch(["-sd", str(store), "--ports_file_dir", str(self.directory), *self._flags])
+        self.kill()  # cleans up after a server that exited by itself
+        (self.directory / "synced").touch()
+        config = self.directory / CONFIG_FILE
+        write_private_file(config, self._config)
+        paths = ["-c", str(config), "-sd", str(self.directory / "store")]
+        self._launch([*paths, "--ports_file_dir", str(self.directory), *self._flags])
 
     def _launch(self, flags: Sequence[str]) -> None:
-        if self._lifeline >= 0:
-            os.close(self._lifeline)
-        parent_fd, self._lifeline = os.pipe()
-        synced_fd = os.open(self.directory / "synced", os.O_RDWR | os.O_CREAT, 0o600)
-        control_flags = ["--parent-fd", str(parent_fd), "--synced-fd", str(synced_fd), "--admin"]
-        try:
-            self.spawn(SERVE_COMMAND, [*control_flags, *flags], (parent_fd, synced_fd))
-        finally:
-            os.close(parent_fd)
-            os.close(synced_fd)
+        control = [
+            "--parent-pid",
+            str(os.getpid()),
+            "--synced-file",
+            str(self.directory / "synced"),
+        ]
+        self.spawn(SERVE_COMMAND, [*control, "--admin", *flags])
 
-    def spawn(
-        self, command: Sequence[str], flags: Sequence[str], pass_fds: Sequence[int] = ()
-    ) -> None:
+    def spawn(self, command: Sequence[str], flags: Sequence[str]) -> None:
         """Run `command` with this server's address and name, followed by `flags`."""
         argv = [*command, "-a", "127.0.0.1", "-p", str(self.port), "-n", self.name, *flags]
         with (self.directory / "log").open("ab") as log:
-            popen: Callable[..., subprocess.Popen[Any]] = partial(
-                subprocess.Popen,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                pass_fds=pass_fds,
-                start_new_session=True,
-                env=environment(),
+            self.process = portable.start_detached(
+                argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self._environment
             )
-            self.process = self._watchdog.start(argv, popen) if self._watchdog else popen(argv)
 
     def read_log(self) -> str:
         """Return everything that the server has written to stdout and stderr."""
@@ -108,8 +102,8 @@ class ServerProcess:
         assert self.process is not None
         if self.process.poll() is not None:
             raise RuntimeError(f"{self.name} did not start:\n{self.read_log()[-2000:]}")
-        ports = self.directory / f"nats-server_{self.process.pid}.ports"
-        if not ports.exists():
+        ports = next(self.directory.glob("*.ports"), None)
+        if ports is None:
             return False
         try:
             url = json.loads(ports.read_text(encoding="utf-8"))["nats"][0]
@@ -118,53 +112,62 @@ class ServerProcess:
         self.port = int(url.rpartition(":")[2])
         return True
 
-    def signal(self, number: Signals) -> None:
-        """Send a signal to the process if it is running."""
-        if self.process is not None and self.process.poll() is None:
-            self.process.send_signal(number)
+    def _list_processes(self) -> list[psutil.Process]:
+        """Return the running process and its descendants, because it may be only a launcher."""
+        if self.status != "crashed":
+            with suppress(psutil.NoSuchProcess):
+                process = psutil.Process(self.pid)
+                return [process, *process.children(recursive=True)]
+        return []
 
     def freeze(self) -> None:
-        """Send SIGSTOP and, where `waitid` is available, wait until every thread has stopped."""
-        self.signal(SIGSTOP)
-        self.paused = True
-        deadline = time.monotonic() + _FREEZE_SECONDS
-        wait_flags = getattr(os, "WSTOPPED", 0) | getattr(os, "WNOWAIT", 0) | os.WNOHANG
-        while hasattr(os, "waitid") and self.pid and time.monotonic() < deadline:
-            try:
-                if os.waitid(os.P_PID, self.pid, wait_flags) is not None:
-                    return
-            except ChildProcessError:
-                return
-            time.sleep(0.0005)
+        """Suspend the server, and wait until it has stopped."""
+        if self.status == "up":  # Windows counts suspensions
+            for process in self._list_processes():
+                with suppress(psutil.NoSuchProcess):
+                    process.suspend()
+            portable.wait_until_suspended(self.pid)
+            self.paused = True
 
     def resume(self) -> None:
-        """Continue a frozen process with SIGCONT."""
-        self.signal(SIGCONT)
+        """Continue a suspended server."""
+        for process in self._list_processes() if self.paused else ():
+            with suppress(psutil.NoSuchProcess):
+                process.resume()
         self.paused = False
 
-    def end(self, number: Signals) -> None:
-        """Stop the process with a signal, falling back to SIGKILL after 60 seconds."""
-        if self.process is None:
-            return
-        self.signal(number)
-        if self.paused:
+    def request_stop(self) -> None:
+        """Send SIGTERM. Windows has no such signal, so there the server is killed."""
+        if portable.IS_WINDOWS:
+            self.kill()
+        elif self.process is not None:
+            self.process.terminate()
             self.resume()
-        try:
-            self.process.wait(_STOP_SECONDS)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
+
+    def stop(self) -> None:
+        """Shut the server down, and kill it if that takes more than 60 seconds."""
+        self.request_stop()
+        if self.process is not None:
+            with suppress(subprocess.TimeoutExpired):
+                self.process.wait(_STOP_SECONDS)
+        self.kill()
+
+    def kill(self) -> None:
+        """Kill the server, and wait until it has exited."""
+        kill_all(self._list_processes())
+        if self.process is not None:
             self.process.wait()
-        if self._watchdog is not None:
-            self._watchdog.forget(self.process.pid)
-        for leftover in self.directory.glob(f"*_{self.process.pid}.*"):
-            leftover.unlink(missing_ok=True)  # a killed server cannot clean up
-        if self._lifeline >= 0:
-            os.close(self._lifeline)
-            self._lifeline = -1
+        self.paused = False
+        self._remove_leftovers()
+
+    def _remove_leftovers(self) -> None:
+        """Remove the files with which a killed server announced its ports."""
+        for leftover in (*self.directory.glob("*.ports"), *self.directory.glob("*.admin")):
+            leftover.unlink(missing_ok=True)
 
     def power_cut(self, rng: Random) -> int:
         """Kill the server, truncate each log after its last fsync, and return the bytes lost."""
-        self.end(SIGKILL)
+        self.kill()
         return truncate_unsynced(self.directory / "store", self.directory / "synced", rng)
 
     def cut_off(self, peers: Sequence[str], clients: Sequence[str]) -> None:
@@ -173,7 +176,9 @@ class ServerProcess:
         Raises:
             AdminError: The admin command failed.
         """
-        file = self.directory / f"kvcore_{self.pid}.admin"
+        file = next(self.directory.glob("*.admin"), None)
+        if file is None:
+            raise AdminError(f"{self.name} has no admin port")
         if peers or clients:
             send_admin_command(file, "cut", peers=list(peers), clients=list(clients))
         else:

@@ -14,7 +14,6 @@ servers (`Supervisor.run_next_command`).
 
 import hmac
 import json
-import os
 import queue
 import secrets
 import socket
@@ -23,9 +22,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from kvcore.cluster.credentials import Credentials
 from kvcore.cluster.local.process_group import START_SECONDS, ProcessGroup
 from kvcore.cluster.programs import request
 from kvcore.server.admin import AdminError
+from kvcore.storage.files import write_private_file
 
 STATE_FILE = "cluster.json"
 _LINE_BYTES = 64 * 1024
@@ -55,7 +56,8 @@ class Supervisor:
                 f"{directory} has the data of {existing} servers: "
                 f"use --servers {existing}, or another --dir"
             )
-        self.fleet = ProcessGroup(servers, directory, flags, first_port=first_port)
+        credentials = Credentials(is_public=True)  # the CLI connects as it does to `kvcore serve`
+        self.fleet = ProcessGroup(servers, directory, flags, credentials, first_port=first_port)
         self.is_over = False
         self._token = secrets.token_hex(32)
         self._socket = socket.create_server(("127.0.0.1", 0))
@@ -79,11 +81,7 @@ class Supervisor:
         threading.Thread(target=self._listen, name="supervisor", daemon=True).start()
         servers = {member.name: f"nats://127.0.0.1:{member.port}" for member in self.fleet.members}
         state = {"port": self._socket.getsockname()[1], "token": self._token, "servers": servers}
-        path = self.directory / STATE_FILE
-        path.unlink(missing_ok=True)
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            json.dump(state, file)
+        write_private_file(self.directory / STATE_FILE, json.dumps(state))
 
     def run_next_command(self, within: float) -> str:
         """Run the next command and return its result, or "" if none arrives `within` seconds."""
@@ -295,7 +293,7 @@ def _fetch_reports(fleet: ProcessGroup) -> dict[str, dict[str, Any]]:
         if process.status == "up":
             options = {"accounts": True, "streams": True, "server_name": process.name}
             for reply in request(
-                process.port,
+                fleet.get_url(process),
                 "$SYS.REQ.SERVER.PING.JSZ",
                 json.dumps(options).encode(),
                 within=_REPORT_SECONDS,

@@ -1,92 +1,93 @@
 """Kill a cluster's servers and delete their data when the notebook's kernel exits.
 
-A killed kernel cannot clean up, so it registers process IDs with a helper process over a pipe:
+A killed kernel cannot clean up, so a helper process waits for its pipe from the kernel to close. It
+then kills every process that has the cluster's marker among its environment variables.
 
-    kernel ── "+4711", "-4711", … ──▶ watchdog        end of file: SIGKILL to all that are left
-
-kvcore servers also exit on their own (`--parent-fd`), but nats-server has no such flag. Each server
-therefore starts as a shell that waits until it is registered before it executes the server, so
-killing the kernel in between leaks nothing. If the watchdog itself is killed, nats-server processes
-and their directories remain.
+kvcore servers also exit on their own (`--parent-pid`), but nats-server has no such flag. If the
+watchdog itself is killed, nats-server processes and their directories remain.
 """
 
-import os
+import secrets
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+import time
+from contextlib import suppress
 from pathlib import Path
-from signal import SIGKILL
+
+import psutil
 
 from kvcore.cluster.programs import environment
+from kvcore.portable import start_detached
+from kvcore.server.process import is_alive
 
-_END_SECONDS = 10.0
-_WAIT_THEN_EXEC = 'read -r go && exec "$@" </dev/null'
+_END_SECONDS = 60.0
+_POLL_SECONDS = 0.005
 
 
 class Watchdog:
-    """A helper process that kills one cluster's servers and removes its directory."""
+    """A helper process that kills one cluster's servers and removes its directory.
+
+    Attributes:
+        environment: The environment variables with which to start a watched process.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self._process = subprocess.Popen(  # noqa: S603 - our own program
-            [sys.executable, "-P", "-m", "kvcore.cluster.local.watchdog", str(directory)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
-            env=environment(),
-        )
-
-    def start(
-        self, command: Sequence[str], popen: Callable[..., subprocess.Popen[bytes]]
-    ) -> subprocess.Popen[bytes]:
-        """Start `command` through `popen`, and kill it when the calling process exits."""
-        process = popen(["/bin/sh", "-c", _WAIT_THEN_EXEC, "sh", *command], stdin=subprocess.PIPE)
-        assert process.stdin is not None
-        try:
-            self._send_line(f"+{process.pid}")
-            process.stdin.write(b"go\n")
-        finally:
-            process.stdin.close()
-        return process
-
-    def forget(self, pid: int) -> None:
-        """Stop watching an exited process, whose ID may be reused."""
-        self._send_line(f"-{pid}")
-
-    def _send_line(self, line: str) -> None:
-        assert self._process.stdin is not None
-        self._process.stdin.write(line.encode() + b"\n")
-        self._process.stdin.flush()
+        marker = create_marker()
+        self.environment = environment(**{marker: "1"})
+        self._helper = CleanupProcess("kvcore.cluster.local.watchdog", marker, str(directory))
 
     def end(self) -> None:
         """Kill the watched processes, remove the directory, and wait for the watchdog to exit."""
-        assert self._process.stdin is not None
-        self._process.stdin.close()
+        self._helper.end()
+
+
+class CleanupProcess:
+    """A Python module that waits for the end of its standard input, and then cleans up."""
+
+    def __init__(self, module: str, *arguments: str) -> None:
+        self._process = start_detached(
+            [sys.executable, "-P", "-m", module, *arguments],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            env=environment(),
+        )
+
+    def end(self) -> None:
+        """Trigger the cleanup, and wait for it to finish."""
         try:
-            self._process.wait(_END_SECONDS)
+            self._process.communicate(timeout=_END_SECONDS)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
 
 
-def run_watchdog(directory: str) -> None:
-    """Track process IDs from standard input; at end of file, kill them and remove `directory`."""
-    alive: dict[int, None] = {}
-    for line in sys.stdin:
-        pid = int(line[1:])
-        if line[0] == "+":
-            alive[pid] = None
-        else:
-            alive.pop(pid, None)
-    for pid in alive:
-        try:
-            os.kill(pid, SIGKILL)
-        except ProcessLookupError:
-            continue
-    shutil.rmtree(directory, ignore_errors=True)
+def create_marker() -> str:
+    """Return a unique name for an environment variable, which even orphaned processes keep."""
+    return f"KVCORE_OWNER_{secrets.token_hex(8).upper()}"
+
+
+def kill_marked(marker: str) -> None:
+    """Kill the processes that have the environment variable `marker`, and their descendants."""
+    for process in psutil.process_iter():
+        with suppress(psutil.Error):  # it has exited, or belongs to another user
+            if marker in process.environ():
+                kill_all([process, *process.children(recursive=True)])
+
+
+def kill_all(processes: list[psutil.Process]) -> None:
+    """Kill processes and wait until they have exited, without reaping them."""
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            process.kill()
+    deadline = time.monotonic() + _END_SECONDS
+    while any(map(is_alive, processes)) and time.monotonic() < deadline:
+        time.sleep(_POLL_SECONDS)
 
 
 if __name__ == "__main__":
-    run_watchdog(sys.argv[1])
+    sys.stdin.buffer.read()
+    kill_marked(sys.argv[1])
+    shutil.rmtree(sys.argv[2], ignore_errors=True)
