@@ -1,15 +1,13 @@
 # A three-node nats-server cluster. It can run alongside the kvcore cluster of compose.yaml.
 #
-#   echo "NATS_PASSWORD=$(openssl rand -hex 16)" > docker/.env      once; the client password
-#   docker compose -p kvcore-nats -f docker/compose.nats.yaml up -d      (v1: docker-compose …)
-#   docker compose -p kvcore-nats -f docker/compose.nats.yaml down       -v deletes the data, too
+#   (umask 077; echo "NATS_PASSWORD=$(openssl rand -hex 16)" > docker/.env)      once
+#   docker compose -f docker/compose.nats.yaml up -d
+#   docker compose -f docker/compose.nats.yaml down       -v deletes the data, too
 #
-# -p keeps this project separate from compose.yaml. By default, nats-server acks before fsync and
-# syncs every two minutes. Set NATS_SYNC=always before `up` to fsync before each ack.
-#
-# If no image registry is reachable, build an image from the local nats-server:
-#
-#   export NATS_IMAGE=$(.venv/bin/python docker/nats_image.py)
+# By default, nats-server acks before fsync and syncs every two minutes. Set NATS_SYNC=always before
+# `up` to fsync before each ack. docker/README.md explains how to run without an image registry.
+
+name: kvcore-nats
 
 x-server: &server
   image: ${NATS_IMAGE:-nats:2.15.2-scratch}

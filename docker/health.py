@@ -1,6 +1,6 @@
 """Container health check: exit with 0 if the server is healthy, or 1 otherwise.
 
-    health.py [PORT PATH]
+    health.py PORT PATH
 
 kvcore's `/healthz` returns 200 once the server has caught up with its stream leaders. The check
 runs every two seconds in each container, so it uses a plain socket to avoid slow imports. See the
@@ -14,7 +14,7 @@ TIMEOUT_SECONDS = 4
 
 
 def main() -> int:
-    port, path = sys.argv[1:] or ("8222", "/healthz")
+    port, path = sys.argv[1:]
     try:
         with socket.create_connection(("127.0.0.1", int(port)), TIMEOUT_SECONDS) as connection:
             host = f"Host: 127.0.0.1:{port}"

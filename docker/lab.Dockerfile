@@ -1,22 +1,27 @@
-# The course in JupyterLab, for compose.yaml. BASE works as in docker/Dockerfile.
+# The course in JupyterLab, for compose.yaml. Without an image registry, docker/base.py builds a BASE.
 #
 #   docker build -f docker/lab.Dockerfile -t kvcore-lab:local .
 ARG BASE=python:3.12-slim
 FROM ${BASE}
+ENV PYTHONUNBUFFERED=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore
 
-ENV PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=/opt/kvcore:/opt/kvcore/course \
-    HOME=/opt/kvcore/work/.home
-COPY docker/install.py docker/health.py docker/start_lab.py /opt/docker/
-COPY pyproject.toml LICENSE /opt/kvcore/
-COPY kvcore /opt/kvcore/kvcore
+# Dependencies come first, so that editing the sources doesn't reinstall them.
 ARG EXTRAS=course,secure
-RUN ["python3", "/opt/docker/install.py", "/opt/kvcore/work", "/secret/clients"]
-COPY course /opt/kvcore/course
+WORKDIR /opt/kvcore
+COPY pyproject.toml scripts/constraints.txt docker/requirements.py ./
+RUN python requirements.py "$EXTRAS" >requirements.txt \
+ && pip install -c constraints.txt -r requirements.txt
+
+# The imports cache the standard library's bytecode, which a read-only container can't.
+COPY . .
+RUN pip install --no-deps . && python -P -c "import ipykernel.kernelapp, kvcore.lab" \
+ && install -d -m 700 -o 10001 -g 10001 /home/kvcore /secret/clients
 
 USER 10001:10001
-VOLUME /opt/kvcore/work
+ENV USER=kvcore HOME=/home/kvcore JUPYTER_PORT=8888
+WORKDIR /home/kvcore
+VOLUME /home/kvcore
 EXPOSE 8888
 HEALTHCHECK --interval=5s --timeout=5s --start-period=30s --retries=3 \
-  CMD ["python3", "-S", "/opt/docker/health.py", "8888", "/api"]
-STOPSIGNAL SIGTERM
-ENTRYPOINT ["python3", "/opt/docker/start_lab.py"]
+  CMD python -S /opt/kvcore/docker/health.py "$JUPYTER_PORT" /api
+CMD ["kvcore", "lab", "--ip=0.0.0.0"]

@@ -8,16 +8,12 @@ Use this when no image registry is reachable. `make tools` builds nats-server if
 """
 
 import sys
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+from kvcore.cluster.docker.engine import NoEngineError, engine
+from kvcore.cluster.docker.images import ImageError, ensure_image
 
 
 def main() -> int:
-    sys.path.insert(0, str(ROOT))
-    from kvcore.cluster.docker.engine import NoEngineError, engine
-    from kvcore.cluster.docker.images import ImageError, ensure_image
-
     def print_progress(line: str) -> None:
         print(line, file=sys.stderr, flush=True)
 

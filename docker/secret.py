@@ -30,7 +30,7 @@ def ensure_credentials(servers: Path, clients: Path, names: Sequence[str]) -> st
         _write_secret(
             conf, f'authorization {{ user: {USER}, password: "{secrets.token_hex(16)}" }}'
         )
-    match = _PASSWORD.search(conf.read_text())
+    match = _PASSWORD.search(conf.read_text("utf-8"))
     assert match is not None, f"{conf} does not contain a generated password"
     _write_secret(
         clients / "url", ",".join(f"nats://{USER}:{match[1]}@{name}:4222" for name in names)

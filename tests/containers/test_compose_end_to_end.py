@@ -1,6 +1,6 @@
 """End-to-end tests of both Compose files: kvcore with JupyterLab, and a nats-server cluster.
 
-Building the JupyterLab images takes minutes.
+Building the JupyterLab image takes about two minutes.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from tests.support.compose_project import check_failover, compose_project
 from tests.support.require import ROOT, require
 from tests.support.wait import HANG_S
 
-pytestmark = [pytest.mark.soak, pytest.mark.xdist_group("containers")]
+pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("containers")]
 
 LAB_BASE = "kvcore-lab-base:local"
 CELL = """
@@ -31,7 +31,7 @@ async def main():
     cluster = Cluster.nats(open("/secret/clients/url").read().strip())
     client = await cluster.connect()
     kv = await client.jetstream().create_key_value(bucket="lab", replicas=3)
-    print(await kv.put("k", b"1"), os.getuid(), len(os.listdir("/opt/kvcore/work")) > 10)
+    print(await kv.put("k", b"1"), os.getuid(), len(os.listdir("kvcore-course")) > 10)
     await client.close()
 asyncio.run(main())
 """
@@ -62,7 +62,7 @@ def status(url: str) -> int:
             return error.code
 
 
-def test_jupyterlab_requires_token_and_reaches_servers(
+def test_jupyterlab_requires_token_reaches_servers_and_runs_part_one(
     bases: dict[str, str], tmp_path: Path
 ) -> None:
     *ports, port = free_ports(4)
@@ -82,8 +82,13 @@ def test_jupyterlab_requires_token_and_reaches_servers(
         assert project.do("exec", "-T", "lab", "python3", "-c", CELL).split() == [
             *("1", "10001", "True")
         ]
+        assert "kvcore" in project.do("exec", "-T", "n1", "kvcore", "serve", "--version")
+        validate = re.search(r"exec lab sh -c '(.*)'", (ROOT / "docker/README.md").read_text())
+        summary = project.do("exec", "-T", "lab", "sh", "-c", validate[1]).splitlines()[-1]
+        assert re.search(r"= \d+ passed(, \d+ warnings?)? in", summary)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("sync", ["", "always"])
 @pytest.mark.usefixtures("engine")
 def test_compose_nats_cluster_survives_server_failure(tmp_path: Path, sync: str) -> None:

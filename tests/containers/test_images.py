@@ -14,7 +14,7 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="images are made
 
 
 def test_lists_shared_libraries_and_loader_of_dynamic_binary() -> None:
-    brought = images._list_libraries(sys.executable)
+    brought = images.list_libraries(sys.executable)
     assert any("libc" in Path(path).name for path in brought)
     assert any(Path(path).name.startswith("ld-") for path in brought)
     assert all(Path(path).is_file() for path in brought)
@@ -28,7 +28,7 @@ def test_prefers_statically_linked_nats_server(
     static = program("nats-server")
     dynamic = shutil.copy(Path(sys.executable).resolve(), tmp_path / "nats-server")
     monkeypatch.setattr(executables, "find_executables", lambda _name: iter([str(dynamic), static]))
-    if images._list_libraries(static):
+    if images.list_libraries(static):
         pytest.skip("the nats-server of this machine is dynamic itself")
     assert images._find_nats_binary() == static
 

@@ -3,7 +3,6 @@
 tests/containers builds and runs the images.
 """
 
-import importlib
 import os
 import re
 import subprocess
@@ -13,9 +12,7 @@ from typing import Any
 
 import pytest
 import yaml
-from packaging.requirements import Requirement
 
-from kvcore.cluster.docker import images
 from tests.support.docker_engine import compose
 
 ROOT = Path(__file__).parents[2]
@@ -37,12 +34,6 @@ def test_services_are_loopback_only_and_unprivileged(name: str) -> None:
         assert service["security_opt"] == ["no-new-privileges:true"]
         assert not {"privileged", "cap_add", "devices", "pid", "ipc"} & set(service)
         assert not any("docker.sock" in volume for volume in service["volumes"])
-
-
-def test_image_hash_covers_all_copied_files() -> None:
-    text = (DOCKER / "Dockerfile").read_text().replace("\\\n", " ")
-    copied = set(" ".join(re.findall(r"(?m)^COPY (.*) ", text)).split())
-    assert copied - {"kvcore"} <= {*images._SOURCES, "README.md", "LICENSE"}
 
 
 @pytest.mark.docker
@@ -97,12 +88,3 @@ def test_script_reports_unreachable_docker_daemon(script: str) -> None:
     assert (done.returncode, done.stdout) == (1, "")
     assert "unset DOCKER_HOST" in done.stderr
     assert "Traceback" not in done.stderr
-
-
-def test_install_lists_dependencies_without_kvcore(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.syspath_prepend(str(DOCKER))
-    install = importlib.import_module("install")
-    monkeypatch.setattr(install, "SOURCE", ROOT)
-    names = {Requirement(each).name for each in install.read_requirements("rocksdb,secure")}
-    assert {"msgspec", "nats-py", "rocksdict", "cryptography"} <= names
-    assert "kvcore" not in names

@@ -30,7 +30,7 @@ class ComposeProject:
     def do(self, *args: str) -> str:
         command = [*compose(), "-p", self.name, "-f", str(ROOT / "docker" / self.file), *args]
         process = subprocess.run(command, env=self.env, capture_output=True, text=True, check=False)
-        assert process.returncode == 0, process.stderr[-2000:]
+        assert process.returncode == 0, process.stdout[-6000:] + process.stderr[-2000:]
         return process.stdout
 
     def healthy(self, count: int) -> None:

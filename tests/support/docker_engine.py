@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from kvcore.cluster.docker.engine import NoEngineError, connect
-from tests.support.require import skip_or_fail
+from tests.support.require import find, skip_or_fail
 from tests.support.wait import HANG_S, eventually
 
 
@@ -40,15 +40,14 @@ def _listens(path: str) -> bool:
 
 
 def compose() -> list[str]:
-    """Return the Compose command (v1 or v2). Skip or fail the test if there is none."""
-    if (program := shutil.which("docker-compose")) is not None:
-        return [program]
-    if (program := shutil.which("docker")) is not None:
-        plugin = [program, "compose"]
-        result = subprocess.run([*plugin, "version"], capture_output=True, check=False)
-        if result.returncode == 0:
-            return plugin
-    skip_or_fail("docker", "needs docker-compose, or docker's compose plugin")
+    """Return the command of Compose 2 or later. Skip or fail the test if there is none."""
+    for name, *words in (["docker", "compose"], ["docker-compose"]):
+        if program := find(name):
+            command = [program, *words, "version", "--short"]
+            result = subprocess.run(command, capture_output=True, check=False)
+            if result.returncode == 0 and not result.stdout.startswith(b"1."):
+                return [program, *words]
+    skip_or_fail("docker", "needs Docker Compose 2 or later")
     raise AssertionError
 
 

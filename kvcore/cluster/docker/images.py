@@ -17,21 +17,19 @@ import re
 import subprocess
 import sys
 import tarfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 from kvcore import executables
+from kvcore.cluster.programs import environment
 
 ROOT = Path(__file__).resolve().parents[3]
 BASE = "python:3.12-slim"
-LOCAL_BASE = "kvcore-base:local"
 NATS = "nats:2.15.2"
 LOCAL_NATS = "kvcore-nats:local"
-_SOURCES = (
-    *("docker/Dockerfile", "docker/install.py", "docker/health.py", "docker/secret.py"),
-    "pyproject.toml",
-)
+_DEPENDENCIES = ("pyproject.toml", "scripts/constraints.txt", "docker/base.py")
+_SOURCES = (*_DEPENDENCIES, "docker/Dockerfile", "docker/*.conf", "docker/*.py", "kvcore/**/*.py")
 _ELF = b"\x7fELF"
 _LIBRARY = re.compile(r"(?:=> |^\s+)(/\S+) \(0x", re.MULTILINE)  # matches `ldd` output
 ProgressCallback = Callable[[str], None]
@@ -92,7 +90,7 @@ def _pull(client: Any, tag: str, report: ProgressCallback) -> bool:
 def _ensure_kvcore(client: Any, report: ProgressCallback) -> str:
     if not (ROOT / "docker" / "Dockerfile").exists():
         raise ImageError(f"{ROOT} is not a kvcore checkout: docker/Dockerfile is missing")
-    tag = f"kvcore:{_hash_sources()}"
+    tag = f"kvcore:{_hash_files(_SOURCES)}"
     if not _has_image(client, tag):
         base = _ensure_base(client, report)
         report(f"building {tag} on {base} …")
@@ -100,14 +98,11 @@ def _ensure_kvcore(client: Any, report: ProgressCallback) -> str:
     return tag
 
 
-def _hash_sources() -> str:
-    """Return a digest of all source files that go into the image."""
+def _hash_files(patterns: Sequence[str]) -> str:
+    """Return a digest of the checkout's files that match the glob patterns."""
     digest = hashlib.sha256()
-    files = [ROOT / name for name in _SOURCES]
-    files += sorted(path for path in (ROOT / "kvcore").rglob("*") if path.is_file())
-    for path in files:
-        if "__pycache__" not in path.parts:
-            digest.update(str(path.relative_to(ROOT)).encode() + b"\0" + path.read_bytes())
+    for path in sorted(path for pattern in patterns for path in ROOT.glob(pattern)):
+        digest.update(path.relative_to(ROOT).as_posix().encode() + b"\0" + path.read_bytes())
     return digest.hexdigest()[:12]
 
 
@@ -115,21 +110,22 @@ def _ensure_base(client: Any, report: ProgressCallback) -> str:
     override = os.environ.get("KVCORE_DOCKER_BASE", "")
     if override:
         return override
-    if _has_image(client, BASE) or (
-        not _has_image(client, LOCAL_BASE) and _pull(client, BASE, report)
-    ):
+    local_base = f"kvcore-base:{_hash_files(_DEPENDENCIES)}"
+    for tag in (BASE, local_base):
+        if _has_image(client, tag):
+            return tag
+    if _pull(client, BASE, report):
         return BASE
-    if not sys.platform.startswith("linux"):
-        raise ImageError(
-            f"{BASE} cannot be pulled, and a local base can be built only on Linux. Once a "
-            f"registry is reachable: docker pull {BASE}. KVCORE_DOCKER_BASE names another base."
-        )
-    report(f"building {LOCAL_BASE} from this Python …")
-    command = [sys.executable, str(ROOT / "docker" / "base.py"), "--tag", LOCAL_BASE]
-    result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
+    report(f"building {local_base} from this Python …")
+    command = [sys.executable, str(ROOT / "docker" / "base.py"), "--tag", local_base]
+    result = subprocess.run(command, capture_output=True, check=False, env=environment())  # noqa: S603
     if result.returncode != 0:
-        raise ImageError(f"docker/base.py failed: {result.stderr.strip()[-500:]}")
-    return LOCAL_BASE
+        raise ImageError(
+            f"{BASE} cannot be pulled, and docker/base.py failed: "
+            f"{result.stderr.decode(errors='replace').strip()[-500:]}\n"
+            "KVCORE_DOCKER_BASE names another base image."
+        )
+    return local_base
 
 
 def _build(client: Any, tag: str, base: str, report: ProgressCallback) -> None:
@@ -142,6 +138,7 @@ def _build(client: Any, tag: str, base: str, report: ProgressCallback) -> None:
             tag=tag,
             buildargs={"BASE": base},
             rm=True,
+            forcerm=True,
             decode=True,
         )
         for line in lines:
@@ -169,7 +166,7 @@ def _ensure_nats(client: Any, report: ProgressCallback) -> str:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", dereference=True) as tar:
         tar.add(binary, "nats-server")
-        for library in _list_libraries(binary):
+        for library in list_libraries(binary):
             tar.add(library, library.lstrip("/"))
         for name, mode in (("tmp", 0o1777), ("data", 0o700)):
             entry = tarfile.TarInfo(name)
@@ -186,10 +183,8 @@ def _ensure_nats(client: Any, report: ProgressCallback) -> str:
 
 def _find_nats_binary() -> str | None:
     """Return the path of a local Linux nats-server, preferring a static binary, or None."""
-    if not sys.platform.startswith("linux"):
-        return None
     candidates = sorted(
-        executables.find_executables("nats-server"), key=lambda path: len(_list_libraries(path))
+        executables.find_executables("nats-server"), key=lambda path: len(list_libraries(path))
     )
     return next((path for path in candidates if _is_elf(path)), None)
 
@@ -199,7 +194,7 @@ def _is_elf(path: str) -> bool:
         return file.read(len(_ELF)) == _ELF
 
 
-def _list_libraries(path: str) -> list[str]:
+def list_libraries(path: str) -> list[str]:
     """Return the shared libraries that a program needs, including the dynamic loader."""
     command = ["ldd", str(Path(path).resolve())]
     try:
