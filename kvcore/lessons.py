@@ -91,7 +91,8 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
         if message := _update_copy(source, folder / name, copied_hashes.get(name)):
             messages.append(message)
         copied_hashes[name] = _hash_content(source)
-    _write_atomically(folder / MANIFEST, json.dumps(copied_hashes, indent=1).encode())
+    if copied_hashes != _read_manifest(folder):
+        _write_atomically(folder / MANIFEST, json.dumps(copied_hashes, indent=1).encode())
     return messages
 
 
@@ -128,6 +129,9 @@ def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | N
     if not target.exists():
         _copy_without_outputs(source, target)
         return None
+    if source.suffix == ".ipynb" and not target.stat().st_size:
+        _copy_without_outputs(source, target)
+        return f"{target}: was empty, probably after a failed save; restored the original"
     target_hash = _hash_content(target)
     if _hash_content(source) in (copied_hash, target_hash):
         return None

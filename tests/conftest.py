@@ -8,8 +8,8 @@ import gc
 import os
 import signal
 from collections.abc import Iterator
+from importlib.util import find_spec
 
-import hypothesis
 import pytest
 
 from tests.support.analysis_cells import SKIPPED_CELLS
@@ -19,7 +19,19 @@ from tests.support.fault_stats import PROPERTY, format_summary
 NOT_FAST = ("slow", "nats", "docker", "browser", "serial", "soak")
 FAST_S = 1.0
 
-hypothesis.settings.load_profile("ci")  # the same examples in every run, and no deadlines
+if find_spec("hypothesis"):
+    import hypothesis
+
+    hypothesis.settings.load_profile("ci")  # the same examples in every run, and no deadlines
+else:  # only the `course` extra is installed
+    collect_ignore_glob = ["*"]
+
+    def pytest_report_header() -> str:
+        return 'Running only the notebooks. For tests/: pip install ".[grading,secure,test]"'
+
+
+os.environ["KVCOURSE_PROGRESS"] = "off"
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # servers and kernels start faster
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -40,6 +40,22 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: pip install uv && make test
+  other-systems:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [windows-latest, macos-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: python -m pip install -c scripts/constraints.txt -e ".[course]" hypothesis
+      - run: python -m pytest --nbval course tests/storage
   test-slow:
     uses: ./.github/workflows/with-tools.yml
     with:

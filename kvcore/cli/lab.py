@@ -4,6 +4,7 @@ import os
 import sys
 from importlib.util import find_spec
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Annotated, NoReturn
 
 import typer
@@ -17,11 +18,18 @@ from kvcore.lessons import (
     locate,
     reset_lesson,
 )
+from kvcore.portable import replace_process
 
 _DEFAULT_FOLDER = "~/kvcore-course"
 _REQUIRED_MODULES = (
     *("anywidget", "ipykernel", "ipywidgets", "jupyterlab"),
-    *("matplotlib", "pandas", "rocksdict", "tqdm"),
+    *("matplotlib", "pandas", "tqdm"),
+)
+_RUNTIME_FILES_BYTES = 64 * 1024
+# JupyterLab exits if it can't write the page that opens the browser, and has no option to skip it.
+_START_WITHOUT_FILES = (
+    "from jupyter_server.serverapp import ServerApp; ServerApp.no_browser_open_file = True;"
+    "from jupyterlab.labapp import main; main()"
 )
 
 
@@ -82,7 +90,7 @@ def _require_course_extra() -> None:
     if missing := [name for name in _REQUIRED_MODULES if find_spec(name) is None]:
         _fail(
             f"The course needs {', '.join(missing)}. Install the `course` extra: "
-            "pip install 'kvcore[course]', or pip install '.[course]' in a checkout."
+            'pip install ".[course]" in a checkout.'
         )
 
 
@@ -96,17 +104,23 @@ def _prepare_folder(folder: Path, reset: Path | None = None) -> None:
             backup = reset_lesson(reset, folder)
             typer.echo(f"Reset {reset.name}. Your previous copy is {backup.name}.")
     except OSError as error:
-        _fail(
-            f"Cannot copy the lessons to {folder}: {error.strerror}. "
-            "Choose a writable folder with `kvcore lab DIR` or `make lab WORK=DIR`."
-        )
+        if reset is not None or not (folder / START_PAGE).exists():
+            _fail(
+                f"Cannot copy the lessons to {folder}: {error.strerror}. "
+                "Choose a writable folder with `kvcore lab DIR` or `make lab WORK=DIR`."
+            )
+        typer.echo(f"Warning: cannot update the lessons: {error.strerror}.", err=True)
     typer.echo(f"Your lessons are in {folder.resolve()}")
 
 
 def _start_jupyterlab(folder: Path, notebook: str, options: list[str]) -> None:
     # -P keeps the learner's files, such as a random.py, off JupyterLab's module path.
-    command = [sys.executable, "-P", "-m", "jupyterlab", f"--ServerApp.root_dir={folder}"]
-    command.append(f"--LabApp.default_url=/lab/tree/{notebook}")
+    command = [sys.executable, "-P", "-m", "jupyterlab"]
+    if not _can_write_runtime_files():
+        command[2:] = ["-c", _START_WITHOUT_FILES, "--no-browser"]
+        command.append("--FileContentsManager.delete_to_trash=False")
+        typer.echo("Warning: the disk is full or read-only. Open the URL below and delete files.")
+    command += [f"--ServerApp.root_dir={folder}", f"--LabApp.default_url=/lab/tree/{notebook}"]
     has_display = os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
     if sys.platform == "linux" and not has_display:
         command.append("--no-browser")
@@ -115,7 +129,20 @@ def _start_jupyterlab(folder: Path, notebook: str, options: list[str]) -> None:
         command.append("--allow-root")
         typer.echo("Warning: you are root, so every notebook runs as root. A normal user is safer.")
     os.chdir(folder)
-    os.execve(sys.executable, [*command, *options], _build_environment())  # noqa: S606
+    replace_process([*command, *options], _build_environment())
+
+
+def _can_write_runtime_files() -> bool:
+    from jupyter_core.paths import jupyter_runtime_dir
+
+    folder = Path(jupyter_runtime_dir())
+    try:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with TemporaryFile(dir=folder) as probe:
+            probe.write(bytes(_RUNTIME_FILES_BYTES))
+    except OSError:
+        return False
+    return True
 
 
 def _build_environment() -> dict[str, str]:

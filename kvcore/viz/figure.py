@@ -5,6 +5,7 @@ import re
 import sys
 from functools import cache
 from html import escape
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,6 @@ from kvcore.structs import FrozenStruct
 from kvcore.viz.palette import stylesheet
 
 WIDGET_VIEW = "application/vnd.jupyter.widget-view+json"
-_MIN_IPYWIDGETS = 8
 _STILL_NOTE = '<p class="kv-still-note"><i>Run this cell again to use the widget.</i></p>'
 
 
@@ -163,18 +163,12 @@ def _is_in_ipython() -> bool:
 
 
 def has_widgets() -> bool:
-    """Return whether this is a kernel with ipywidgets 8 or later, unless `KVCOURSE_WIDGETS=0`."""
+    """Return whether this is a kernel with ipywidgets, unless `KVCOURSE_WIDGETS=0`."""
     if os.environ.get("KVCOURSE_WIDGETS") == "0" or not _is_in_ipython():
         return False
     from IPython import get_ipython
 
-    if not hasattr(get_ipython(), "kernel"):
-        return False
-    try:
-        import ipywidgets
-    except ImportError:
-        return False
-    return int(ipywidgets.__version__.partition(".")[0]) >= _MIN_IPYWIDGETS
+    return hasattr(get_ipython(), "kernel") and find_spec("ipywidgets") is not None
 
 
 def _escape_line_breaks(text: str) -> str:

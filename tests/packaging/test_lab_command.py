@@ -1,5 +1,6 @@
 """`kvcore lab`: its arguments and errors, and the kernel that it gives learners."""
 
+import errno
 import json
 import os
 import sys
@@ -48,6 +49,18 @@ def test_opens_the_learners_folder_and_passes_options_on(launch, tmp_path, argum
     assert launch.command[-2:] == ["--port", "9999"]
 
 
+def test_opens_on_a_full_disk(launch, monkeypatch, capsys):
+    def is_full(*_arguments):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    assert app(["lab", "mine", "--copy-only"]) == 0
+    Path("mine", FIRST_LESSON).unlink()
+    monkeypatch.setattr(Path, "write_bytes", is_full)
+    assert app(["lab", "mine"]) == 0
+    assert "cannot update the lessons: No space" in capsys.readouterr().err
+    assert launch.command
+
+
 def test_edit_opens_the_original(launch):
     assert app(["lab", "--edit", "0"]) == 0
     assert f"--LabApp.default_url=/lab/tree/{FIRST_LESSON}" in launch.command
@@ -58,7 +71,7 @@ def test_fresh_resets_a_lesson_without_opening_jupyterlab(launch):
     assert app(["lab", "mine", "--copy-only"]) == 0
     lesson = Path("mine", FIRST_LESSON)
     original = lesson.read_bytes()
-    lesson.write_text("my answer")
+    lesson.write_text("my answer", encoding="utf-8")
     assert app(["lab", "mine", "--fresh", "00"]) == 0
     assert lesson.read_bytes() == original
     assert lesson.with_suffix(".old-1.ipynb").read_text() == "my answer"
@@ -108,8 +121,10 @@ def run_cell(launch, tmp_path, monkeypatch):
     monkeypatch.delenv("KVCOURSE_PROGRESS", raising=False)
     assert app(["lab", "Zoë"]) == 0
     for name in SHADOWED_MODULES:
-        Path(f"{name}.py").write_text(f"raise RuntimeError('{name}.py was imported')")
-    Path("helper.py").write_text("ANSWER = 42")
+        Path(f"{name}.py").write_text(
+            f"raise RuntimeError('{name}.py was imported')", encoding="utf-8"
+        )
+    Path("helper.py").write_text("ANSWER = 42", encoding="utf-8")
     monkeypatch.setenv("JUPYTER_PATH", launch.environment["JUPYTER_PATH"])
     kernel = Kernel(**launch.environment)
 
@@ -128,7 +143,7 @@ def test_learner_files_shadow_nothing_in_the_kernel_or_its_subprocesses(run_cell
     run_cell("from kvcore.lab import Cluster, hint; hint('00a')")
     run_cell("cluster = Cluster.processes(1)")
     run_cell("from kvcore.cluster import terminal; terminal.official_cli = lambda: None")
-    run_cell("cluster.shell('nats kv add b && nats kv put b key value')")
+    run_cell("cluster.shell('nats kv add b'); cluster.shell('nats kv put b key value')")
     run_cell("kv = await (await cluster.connect()).jetstream().key_value('b')")
     assert run_cell("(await kv.get('key')).value") == "b'value'"
     run_cell("cluster.close()")

@@ -120,6 +120,15 @@ def test_full_disk_preserves_old_copy_until_next_update(folders, monkeypatch):
     assert not list(work.glob("*.part"))
 
 
+def test_lesson_that_a_failed_save_emptied_is_restored(folders):
+    course, work = folders
+    copy_lessons(work, course)
+    (work / "01_put_get.ipynb").write_text("")
+    (told,) = copy_lessons(work, course)
+    assert "was empty" in told
+    assert (work / "01_put_get.ipynb").read_text() == "one"
+
+
 def test_tolerates_corrupt_manifest(folders):
     course, work = folders
     copy_lessons(work, course)

@@ -65,7 +65,7 @@ def lab(clone):
     )
     found = None
     give_up = time.monotonic() + HANG_S
-    with Path(log.name).open() as tail:
+    with Path(log.name).open(encoding="utf-8") as tail:
         text = ""
         while not found and time.monotonic() < give_up:
             assert server.poll() is None, f"make lab ended early:\n{text}"

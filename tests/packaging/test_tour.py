@@ -13,7 +13,7 @@ STOPS = re.findall(r"\[`([\w.]+)`\]\((\.\./kvcore/[\w/]+\.py)\)", TOUR.read_text
 def defined_in(file: Path) -> set[str]:
     """Return the names of a file's functions, classes and methods (`Class.method`)."""
     found = set()
-    for node in ast.parse(file.read_text()).body:
+    for node in ast.parse(file.read_text(encoding="utf-8")).body:
         if isinstance(node, ast.FunctionDef | ast.ClassDef):
             found.add(node.name)
         if isinstance(node, ast.ClassDef):

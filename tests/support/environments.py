@@ -16,19 +16,19 @@ UV = shutil.which("uv")
 
 
 def find_newer_python() -> str:
-    """Return Python 3.13 or later: this interpreter, one on PATH, or one from pyenv."""
+    """Return the newest Python, 3.13 or later: this interpreter, one on PATH or one from pyenv."""
     candidates = [sys.executable]
     candidates += filter(None, (shutil.which(f"python3.{minor}") for minor in (13, 14, 15)))
     candidates += map(str, sorted(Path.home().glob(".pyenv/versions/3.1[3-9]*/bin/python")))
-    python = next(filter(_is_new_enough, candidates), "")
-    if not python:
+    python = max(candidates, key=_read_minor_version)
+    if _read_minor_version(python) < 13:
         skip_or_fail("newer-python", "needs newer-python: no Python 3.13 or later")
     return python
 
 
-def _is_new_enough(python: str) -> bool:
-    code = "import sys; sys.exit(sys.version_info < (3, 13))"
-    return subprocess.run([python, "-c", code], capture_output=True, check=False).returncode == 0
+def _read_minor_version(python: str) -> int:
+    code = "import sys; print(sys.version_info.minor)"
+    return int(subprocess.run([python, "-c", code], capture_output=True, check=False).stdout or 0)
 
 
 class VirtualEnvironment:
@@ -47,7 +47,7 @@ class VirtualEnvironment:
             command = [UV, "pip", "install", "-q", "--python", self.python]
         subprocess.run([*command, *packages], cwd=ROOT, timeout=INSTALL_TIMEOUT_S, check=True)
 
-    def run(self, command: str, *, cwd: Path, exit_code: int = 0) -> str:
+    def run(self, command: str, *, cwd: Path, exit_code: int = 0, timeout: float = HANG_S) -> str:
         """Run a shell command in this environment, check its exit code, and return its output."""
         variables = {k: v for k, v in os.environ.items() if not k.startswith(("PY", "KV"))}
         variables["PATH"] = os.pathsep.join([str(self.python.parent), os.defpath])
@@ -59,7 +59,7 @@ class VirtualEnvironment:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=HANG_S,
+            timeout=timeout,
             check=False,
         )
         assert result.returncode == exit_code, result.stdout
