@@ -78,7 +78,7 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
     An edited file is never overwritten. Its update is saved beside it, as `01_….new.ipynb`.
 
     Returns:
-        One message for each file that has an update.
+        One message for each file that has an update or is empty.
 
     Raises:
         OSError: The folder is not writable.
@@ -88,7 +88,15 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
     messages = []
     for source in _list_learner_files(course):
         name = source.relative_to(course).as_posix()
-        if message := _update_copy(source, folder / name, copied_hashes.get(name)):
+        target = folder / name
+        if source in notebooks(course) and target.exists() and not target.stat().st_size:
+            # Leave it: Jupyter restores an unreadable notebook from the copy that it made to save.
+            messages.append(
+                f"{target}: is empty, probably after a failed save. Open it, and JupyterLab "
+                f"recovers what it can. To reset it: kvcore lab DIR --fresh {number(source)}"
+            )
+            continue
+        if message := _update_copy(source, target, copied_hashes.get(name)):
             messages.append(message)
         copied_hashes[name] = _hash_content(source)
     if copied_hashes != _read_manifest(folder):
@@ -129,9 +137,6 @@ def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | N
     if not target.exists():
         _copy_without_outputs(source, target)
         return None
-    if source.suffix == ".ipynb" and not target.stat().st_size:
-        _copy_without_outputs(source, target)
-        return f"{target}: was empty, probably after a failed save; restored the original"
     target_hash = _hash_content(target)
     if _hash_content(source) in (copied_hash, target_hash):
         return None

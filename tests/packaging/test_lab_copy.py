@@ -120,13 +120,13 @@ def test_full_disk_preserves_old_copy_until_next_update(folders, monkeypatch):
     assert not list(work.glob("*.part"))
 
 
-def test_lesson_that_a_failed_save_emptied_is_restored(folders):
+def test_lesson_that_a_failed_save_emptied_is_left_for_jupyter_to_recover(folders):
     course, work = folders
     copy_lessons(work, course)
     (work / "01_put_get.ipynb").write_text("")
     (told,) = copy_lessons(work, course)
-    assert "was empty" in told
-    assert (work / "01_put_get.ipynb").read_text() == "one"
+    assert told.endswith("--fresh 01")
+    assert (work / "01_put_get.ipynb").read_text() == ""
 
 
 def test_tolerates_corrupt_manifest(folders):
