@@ -28,7 +28,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Run the lessons in this Python environment, and each notebook in one worker process."""
     config.addinivalue_line("markers", "xdist_group: runs in one worker process")
     config.addinivalue_line("markers", "nats: starts nats-server, the nats CLI or another client")
-    if not config.option.nbval_kernel_name:
+    if not (config.option.nbval_kernel_name or config.option.current_env):
         config.option.nbval_current_env = True
     if config.getoption("dist", "no") in ("load", "worksteal"):
         config.option.dist = "loadscope"

@@ -632,7 +632,7 @@ class BaseCluster(ABC):
         """Run `nats …` or `echo … | nats …` against this cluster, and print the output.
 
         Requires real servers. Times, IDs and ports are masked to make the output reproducible.
-        Quotes work as in a POSIX shell, on every operating system.
+        Quotes group words as in a POSIX shell, on every operating system. Nothing is expanded.
 
         Raises:
             ValueError: The command runs another program, or uses other shell syntax.

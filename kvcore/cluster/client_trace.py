@@ -9,6 +9,7 @@ the client side, in the same format, with one line per chunk of bytes:
 in nanoseconds. What happens inside a server (syncs, votes) is not recorded.
 """
 
+import re
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
@@ -21,6 +22,7 @@ from kvcore.trace import Field, Trace
 
 _TEXT_BYTES = 200  # per chunk, as in the simulator
 _MAX_LINES = 200_000  # later traffic is not recorded
+_SECRET = re.compile(rb'("(?:pass|auth_token|sig|jwt)": ?)"(?:\\.|[^"\\])*"')
 
 
 class ClientTrace:
@@ -53,7 +55,8 @@ class ClientTrace:
         if not data or self._count == _MAX_LINES:
             return
         self._count += 1
-        text = data[:_TEXT_BYTES].decode("utf-8", "backslashreplace")
+        shown = _SECRET.sub(rb'\1"..."', data) if data.startswith(b"CONNECT ") else data
+        text = shown[:_TEXT_BYTES].decode("utf-8", "backslashreplace")
         fields: dict[str, Field] = {"conn": conn, "bytes": len(data), "text": text}
         self._lines.append(Trace(time.time_ns(), server, kind, fields).line() + "\n")
 

@@ -8,6 +8,7 @@ import json
 import secrets
 from collections.abc import Sequence
 from typing import Any
+from urllib.parse import urlsplit
 
 CONFIG_FILE = "server.conf"
 _USER = "kvcore"
@@ -39,6 +40,19 @@ class Credentials:
                 "routes": [f"nats://peer:{self._route_secret}@{route}" for route in routes],
             }
         return json.dumps(config, indent=2) + "\n"
+
+
+def split_login(urls: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """Return the URLs without their common user and password, and those as nats-py options.
+
+    A client doesn't use a URL's password for the servers that it discovers, but it uses an option.
+    """
+    logins = {(urlsplit(url).username or "", urlsplit(url).password) for url in urls}
+    user, password = logins.pop() if len(logins) == 1 else ("", None)
+    if not password:
+        return list(urls), {}
+    bare_urls = [url.replace(f"{user}:{password}@", "") for url in urls]
+    return bare_urls, {"user": user, "password": password}
 
 
 def check_flags(flags: Sequence[str]) -> None:

@@ -9,13 +9,13 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, TypeVar
-from urllib.parse import urlsplit
 
 from nats.aio.client import Client
 
 from kvcore.cluster import terminal
 from kvcore.cluster.base import BaseCluster, ServerCard
 from kvcore.cluster.client_trace import ClientTrace
+from kvcore.cluster.credentials import split_login
 from kvcore.cluster.notebook import SHELL, current_scope
 from kvcore.sim.errors import NotSupportedError
 from kvcore.sim.runtime.coroutine_stack import report_client_error
@@ -52,8 +52,10 @@ class RealCluster(BaseCluster):
         self._loop = loop
         self.login = {name: options[name] for name in _LOGIN_OPTIONS if name in options}
         client = self._client_trace.create_client(self._operations)
-        options = {"servers": self.urls, "error_cb": _on_client_error, **options}
-        await client.connect(**options if self.login else _move_login_from_urls(options))
+        servers = options.pop("servers", self.urls)
+        urls, login = split_login([servers] if isinstance(servers, str) else servers)
+        defaults = {"error_cb": _on_client_error, **login}
+        await client.connect(urls if login else servers, **defaults | options)
         self._clients.append(client)
         return client
 
@@ -77,11 +79,11 @@ class RealCluster(BaseCluster):
 
     def shell_output(self, command: str) -> str:
         """Run a `nats` command against these servers, and return its masked output."""
-        return terminal.mask_output(terminal.run(command, ",".join(self.urls)))
+        return terminal.mask_output(terminal.run(command, self.urls))
 
     def output(self, command: str) -> bytes:
         """Run a `nats` command against these servers, and return its raw standard output."""
-        return terminal.output(command, ",".join(self.urls))
+        return terminal.output(command, self.urls)
 
     def close(self) -> None:
         """Close the clients. Subclasses stop the servers that they own."""
@@ -95,20 +97,6 @@ class RealCluster(BaseCluster):
         for task in [task for task in _closing_tasks if task.done()]:
             del _closing_tasks[task]
         self._scope.forget(self)
-
-
-def _move_login_from_urls(options: dict[str, Any]) -> dict[str, Any]:
-    """Pass the URLs' user and password as options, so that nats-py uses them for every server.
-
-    Otherwise it discovers each server a second time, and tries to connect without a password.
-    """
-    urls = [options["servers"]] if isinstance(options["servers"], str) else options["servers"]
-    logins = {(urlsplit(url).username, urlsplit(url).password) for url in urls}
-    user, password = logins.pop() if len(logins) == 1 else (None, None)
-    if not password:
-        return options
-    bare_urls = [url.replace(f"{user}:{password}@", "") for url in urls]
-    return options | {"servers": bare_urls, "user": user, "password": password}
 
 
 async def _on_client_error(error: Exception) -> None:

@@ -1,9 +1,10 @@
 """Run `nats` commands for notebooks, and mask the output that varies between runs.
 
-A command is `nats …` or `echo … | nats …`. It behaves as in a POSIX shell, but no shell runs it, so
-it works on Windows too. `nats` is the official CLI if it is installed (PATH, Go's bin directory,
-the checkout's `.tools/bin`), else kvcore's own commands. `NATS_URL` is set to the cluster. The
-configuration directory is empty, so a learner's own contexts have no effect.
+A command is `nats …` or `echo … | nats …`. No shell runs it, so it works on Windows too. Quotes
+group words as in a POSIX shell, and nothing is expanded. `nats` is the official CLI if it is
+installed (PATH, Go's bin directory, the checkout's `.tools/bin`), else kvcore's own commands.
+`NATS_URL` is set to the cluster. The configuration directory is empty, so a learner's own contexts
+have no effect.
 
 Dates, ages, round-trip times, server IDs, generated names, ports and URL credentials are masked,
 preserving table widths. The rest is unchanged: interleaved stdout and stderr, and any nonzero exit
@@ -15,10 +16,11 @@ import shlex
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from kvcore import executables
 from kvcore.cluster import programs
+from kvcore.cluster.credentials import split_login
 
 TIMEOUT_SECONDS = 60.0
 
@@ -47,31 +49,31 @@ def mask_output(text: str) -> str:
     return text
 
 
-def run(command: str, url: str) -> str:
+def run(command: str, urls: Sequence[str]) -> str:
     """Run a command and return its unmasked output, followed by any nonzero exit code."""
-    result = _run(command, url, errors=subprocess.STDOUT)
+    result = _run(command, urls, errors=subprocess.STDOUT)
     text = result.stdout.decode("utf-8", "replace")
     if result.returncode != 0:
         text += f"(exit code {result.returncode})\n"
     return text
 
 
-def output(command: str, url: str) -> bytes:
+def output(command: str, urls: Sequence[str]) -> bytes:
     """Run a command and return its raw standard output; raise RuntimeError if it fails."""
-    result = _run(command, url, errors=subprocess.PIPE)
+    result = _run(command, urls, errors=subprocess.PIPE)
     if result.returncode != 0:
         raise RuntimeError(f"{command}: {result.stderr.decode('utf-8', 'replace').strip()}")
     return result.stdout
 
 
-def _run(command: str, url: str, errors: int) -> subprocess.CompletedProcess[bytes]:
+def _run(command: str, urls: Sequence[str], errors: int) -> subprocess.CompletedProcess[bytes]:
     arguments, piped = _parse(command)
     cli = official_cli()
     program = [cli] if cli else [sys.executable, "-P", "-m", "kvcore.cli.main", "nats"]
     with tempfile.TemporaryDirectory(prefix="kvcore-cli-") as home:
         return subprocess.run(  # noqa: S603 - the learner's own command line
             [*program, *arguments],
-            env=_build_environment(url, home),
+            env=_build_environment(urls, home),
             input=piped,
             stdout=subprocess.PIPE,
             stderr=errors,
@@ -85,17 +87,17 @@ def _parse(command: str) -> tuple[list[str], bytes]:
     unquoted = _QUOTED.sub(lambda quoted: "_" * len(quoted[0]), command.strip())
     pipe = unquoted.find("|")
     before, after = command.strip()[: max(pipe, 0)], command.strip()[pipe + 1 :]
-    if unquoted.count("|") <= 1 and not re.search(r"[;&<>`(\n]", unquoted):
+    if unquoted.count("|") <= 1 and not re.search(r"[;&<>`$#(\n]", unquoted):
         match shlex.split(before), shlex.split(after):
             case [], ["nats", *arguments]:
                 return arguments, b""
             case ["echo", "-n", *words], ["nats", *arguments]:
                 return arguments, " ".join(words).encode()
-            case ["echo", *words], ["nats", *arguments]:
+            case ["echo", *words], ["nats", *arguments] if not before.startswith("echo -"):
                 return arguments, " ".join(words).encode() + b"\n"
     raise ValueError(
         f"Cannot run {command!r}. Use `nats …`, `echo … | nats …` or `echo -n … | nats …`, "
-        "and put arguments that contain any of | ; & < > ( in quotes."
+        "and put arguments that contain any of | ; & < > $ # ( in single quotes."
     )
 
 
@@ -107,10 +109,12 @@ def official_cli() -> str | None:
     )
 
 
-def _build_environment(url: str, home: str) -> dict[str, str]:
+def _build_environment(urls: Sequence[str], home: str) -> dict[str, str]:
     inherited = programs.environment()
+    bare_urls, login = split_login(urls)
     return {name: value for name, value in inherited.items() if not name.startswith("NATS_")} | {
-        "NATS_URL": url,
+        "NATS_URL": ",".join(bare_urls),
+        **{f"NATS_{name.upper()}": value for name, value in login.items()},
         "XDG_CONFIG_HOME": home,
         "NO_COLOR": "1",
         "TERM": "dumb",

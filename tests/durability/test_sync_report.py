@@ -4,7 +4,6 @@ Each test copies the store and its sync report at the moments when a kill is mos
 truncates the copy as far as the report allows, and opens it.
 """
 
-import os
 import shutil
 from contextlib import closing
 from random import Random
@@ -29,8 +28,8 @@ class WorstCase(Random):
 class CrashImages(SyncReport):
     """A sync report that saves the result of a power cut before and after each update."""
 
-    def __init__(self, fd, root):
-        super().__init__(fd)
+    def __init__(self, root):
+        super().__init__(root / "report")
         self.root = root
         self.store = root / "store"
         self.images = []
@@ -48,9 +47,7 @@ class CrashImages(SyncReport):
 
 @pytest.fixture
 def report(tmp_path):
-    fd = os.open(tmp_path / "report", os.O_RDWR | os.O_CREAT, 0o600)
-    yield CrashImages(fd, tmp_path)
-    os.close(fd)
+    return CrashImages(tmp_path)
 
 
 @pytest.fixture

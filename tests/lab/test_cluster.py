@@ -283,10 +283,12 @@ def test_commands_are_parsed_as_in_a_posix_shell(command, arguments, piped):
     assert terminal._parse(command) == (arguments, piped)
 
 
-@pytest.mark.parametrize("command", ["", "ls", "nats a; nats b", "nats a > file", "nats a | cat"])
+@pytest.mark.parametrize(
+    "command", ["", "ls", "nats a; nats b", "nats a > file", "nats $A", "echo -e a | nats a"]
+)
 def test_other_shell_syntax_is_rejected(command):
     with pytest.raises(ValueError, match="Use `nats"):
-        terminal.run(command, "")
+        terminal.run(command, [])
 
 
 @pytest.mark.slow

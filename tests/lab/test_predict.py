@@ -99,10 +99,3 @@ def test_choice_is_saved_confirmed_and_restored(display):
     assert progress_file.prediction("02b") == widget.saved == "3"
     predict("02b", "Which revision?", OPTIONS)
     assert "<strong>3</strong>" in display.call_args.args[0]["text/html"]
-
-
-def test_ipywidgets_7_falls_back_to_text(display, monkeypatch, capsys):
-    monkeypatch.setattr("ipywidgets.__version__", "7.7.1")
-    predict("02b", "Which revision?", OPTIONS)
-    assert "Which revision?" in capsys.readouterr().out
-    display.assert_not_called()

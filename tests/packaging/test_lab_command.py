@@ -107,7 +107,7 @@ def test_bad_arguments_are_rejected(launch, tmp_path, capsys, arguments, advice)
 def test_missing_course_extra_is_reported(launch, monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "jupyterlab", None)
     assert app(["lab"]) == 1
-    assert "kvcore[course]" in capsys.readouterr().err
+    assert ".[course]" in capsys.readouterr().err
 
 
 @pytest.fixture

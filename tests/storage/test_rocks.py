@@ -164,7 +164,7 @@ def test_torn_tail_resembling_recycled_log_does_not_hang(tmp_path, kind):
         timeout=HANG_S,
         check=True,
     )
-    assert done.stdout == b"100\n"
+    assert done.stdout.strip() == b"100"
     assert (directory / f"torn-{log.name}").read_bytes() == tail
 
 

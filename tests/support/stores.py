@@ -176,7 +176,7 @@ class _TrackedFile:
 
 def copy_open_store(source, target):
     """Copy a store as a kill would leave it. On Windows, RocksDB's lock file can't be read."""
-    return shutil.copytree(source, target, ignore=shutil.ignore_patterns("LOCK"))
+    return shutil.copytree(source, target, ignore=lambda _folder, _names: ["LOCK"])
 
 
 class PowerCutDirectory(_FileSystemWrapper):

@@ -146,8 +146,8 @@ def clean(client: Any, *, all_owners: bool = False) -> list[str]:
 
 
 def reap(cluster: str) -> None:
-    """Wait for end of file on standard input, then remove the cluster."""
-    sys.stdin.buffer.read()
+    """Wait for a line or end of file on standard input, then remove the cluster."""
+    sys.stdin.buffer.readline()
     with engine() as client:
         remove(client, cluster)
 

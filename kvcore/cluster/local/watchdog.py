@@ -44,7 +44,7 @@ class Watchdog:
 
 
 class CleanupProcess:
-    """A Python module that waits for the end of its standard input, and then cleans up."""
+    """A Python module that waits for a line or the end of its standard input, then cleans up."""
 
     def __init__(self, module: str, *arguments: str) -> None:
         self._process = start_detached(
@@ -57,8 +57,11 @@ class CleanupProcess:
 
     def end(self) -> None:
         """Trigger the cleanup, and wait for it to finish."""
+        if self._process.returncode is not None:
+            return
         try:
-            self._process.communicate(timeout=_END_SECONDS)
+            # Closing the pipe is not enough, because a forked child may have inherited it.
+            self._process.communicate(b"\n", _END_SECONDS)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
@@ -72,7 +75,7 @@ def create_marker() -> str:
 def kill_marked(marker: str) -> None:
     """Kill the processes that have the environment variable `marker`, and their descendants."""
     for process in psutil.process_iter():
-        with suppress(psutil.Error):  # it has exited, or belongs to another user
+        with suppress(psutil.Error, OSError, SystemError):  # it has exited, or can't be inspected
             if marker in process.environ():
                 kill_all([process, *process.children(recursive=True)])
 
@@ -88,6 +91,6 @@ def kill_all(processes: list[psutil.Process]) -> None:
 
 
 if __name__ == "__main__":
-    sys.stdin.buffer.read()
+    sys.stdin.buffer.readline()
     kill_marked(sys.argv[1])
     shutil.rmtree(sys.argv[2], ignore_errors=True)

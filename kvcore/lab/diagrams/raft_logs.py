@@ -1,6 +1,7 @@
 """Draw the Raft logs of a bucket's replicas."""
 
 from collections.abc import Mapping, Sequence
+from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
@@ -143,10 +144,10 @@ def overview(cluster: BaseCluster, bucket: str, *, title: str = "") -> Picture:
         >>> overview(cluster, "flags")
     """
     clients = [client for client in cluster.clients if client.is_connected]
-    url = str(clients[-1].connected_url and clients[-1].connected_url.netloc) if clients else ""
-    client_at = next(
-        (server.name for server in cluster.servers if server.url.endswith(f"//{url}")), ""
-    )
+    url = clients[-1].connected_url if clients else None
+    address = url and (url.hostname, url.port)
+    urls = {server.name: urlsplit(server.url) for server in cluster.servers}
+    client_at = next((name for name, at in urls.items() if (at.hostname, at.port) == address), "")
     if isinstance(cluster, SimulatedCluster):
         rows = _list_replica_logs(require_simulated(cluster, bucket, "overview"), bucket)
     else:
