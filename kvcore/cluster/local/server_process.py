@@ -77,12 +77,7 @@ class ServerProcess:
         self._launch([*paths, "--ports_file_dir", str(self.directory), *self._flags])
 
     def _launch(self, flags: Sequence[str]) -> None:
-        control = [
-            "--parent-pid",
-            str(os.getpid()),
-            "--synced-file",
-            str(self.directory / "synced"),
-        ]
+        control = [f"--parent-pid={os.getpid()}", f"--synced-file={self.directory / 'synced'}"]
         self.spawn(SERVE_COMMAND, [*control, "--admin", *flags])
 
     def spawn(self, command: Sequence[str], flags: Sequence[str]) -> None:

@@ -26,17 +26,17 @@ _POLL_SECONDS = 0.005
 
 
 class Watchdog:
-    """A helper process that kills one cluster's servers and removes its directory.
-
-    Attributes:
-        environment: The environment variables with which to start a watched process.
-    """
+    """A helper process that kills one cluster's servers and removes its directory."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        marker = create_marker()
-        self.environment = environment(**{marker: "1"})
-        self._helper = CleanupProcess("kvcore.cluster.local.watchdog", marker, str(directory))
+        self._marker = create_marker()
+        self._helper = CleanupProcess(__name__, self._marker, str(directory))
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The environment variables with which to start a watched process."""
+        return environment(**{self._marker: "1"})
 
     def end(self) -> None:
         """Kill the watched processes, remove the directory, and wait for the watchdog to exit."""
