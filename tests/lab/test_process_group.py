@@ -56,7 +56,8 @@ def test_other_users_can_neither_connect_nor_read_the_secrets(backend):
         require("go")
     with closing(getattr(Cluster, backend)(3)) as cluster:
         for member in cluster.members:
-            with RawClient(member.port, "{}") as wire:
+            with RawClient(member.port) as wire:
+                wire.send(b"CONNECT {}\r\nPING\r\n")
                 wire.until("-ERR 'Authorization Violation'")
             config = member.directory / "server.conf"
             assert config.stat().st_mode & 0o777 == 0o600

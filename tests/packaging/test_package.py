@@ -89,7 +89,7 @@ def test_wheel_leaves_an_applications_course_folder_alone(installed, tmp_path):
 
 
 def test_lab_without_the_course_extra_names_the_extra(installed, tmp_path):
-    with pytest.raises(AssertionError, match=r"pip install 'kvcore\[course\]'"):
+    with pytest.raises(AssertionError, match=r'pip install ".\[course\]"'):
         run(installed[0] / "kvcore", "lab", "mine", cwd=tmp_path)
 
 
