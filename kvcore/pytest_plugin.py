@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.portable import quote
 from kvcore.testing.invocation import INVOCATION
 
 
@@ -65,6 +64,8 @@ class _PytestInvocation:
             self.seeds = range(option.sim_seeds)
 
     def format_command(self, seed: int, faults: str) -> str:
+        from kvcore.portable import quote  # every pytest run imports this module
+
         # A node ID is relative to the root directory, and xdist can append a group name to it.
         item, config = self._item, self._item.config
         directory = config.invocation_params.dir

@@ -30,6 +30,28 @@ _MASKS = (
     (re.compile(r"(\$JS\.ACK\.\w+)\.\w+\.([\d.]+)\.\d{19}\."), r"\1.<consumer>.\2.<time>."),
 )
 
+# nats-server's reply to a consumer info request can overtake the messages that it counts as
+# delivered. nats-py then ends a watch's initial data early, and `keys` and `history` find nothing.
+_ORDER_WATCH_MARKER = """
+def _order_watch_marker():
+    import asyncio
+    from nats.js import JetStreamContext
+    from kvcore.sim.runtime.loop import VirtualLoop
+
+    original = JetStreamContext.PushSubscription.consumer_info
+
+    async def consumer_info(self):
+        info = await original(self)
+        if not isinstance(asyncio.get_running_loop(), VirtualLoop):
+            while info.delivered.consumer_seq and not self.delivered:
+                await self._conn.flush()
+        return info
+
+    JetStreamContext.PushSubscription.consumer_info = consumer_info
+
+_order_watch_marker()
+"""
+
 
 class FakeCluster:
     """A cluster that doesn't support the methods it is given."""
@@ -68,7 +90,11 @@ def masked(shown):
 
 def run_on_nats(lesson, **environment):
     """Run a lesson on local nats-server processes or at NATS_URL, and return the notebook."""
-    return run(nbformat.read(path(lesson), as_version=4), KVCORE_BACKEND="nats", **environment)
+    notebook = nbformat.read(path(lesson), as_version=4)
+    notebook.cells.insert(0, nbformat.v4.new_code_cell(_ORDER_WATCH_MARKER))
+    notebook = run(notebook, KVCORE_BACKEND="nats", **environment)
+    assert not notebook.cells.pop(0).outputs
+    return notebook
 
 
 @pytest.mark.nats
