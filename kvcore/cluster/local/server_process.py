@@ -102,8 +102,8 @@ class ServerProcess:
             return False
         try:
             url = json.loads(ports.read_text(encoding="utf-8"))["nats"][0]
-        except json.JSONDecodeError:
-            return False  # nats-server is writing it
+        except (json.JSONDecodeError, PermissionError):
+            return False  # nats-server is writing it, or Windows is renaming it
         self.port = int(url.rpartition(":")[2])
         return True
 
