@@ -26,6 +26,7 @@ _OPEN_MAX = 10_240  # the most that macOS accepts, although it reports no limit
 _SELECT_MAX = 500  # on Windows, select() takes at most 512 sockets
 _PR_SET_PDEATHSIG = 1  # linux/prctl.h
 _WAKE_SECONDS = 0.2
+_SUSPEND_SECONDS = 10.0
 
 
 def start_detached(command: Sequence[str], **options: Any) -> "subprocess.Popen[bytes]":
@@ -57,10 +58,13 @@ def die_with_parent() -> None:
 
 
 def wait_until_suspended(pid: int) -> None:
-    """Wait until every thread of a child process has stopped, or the child has exited."""
+    """Wait up to 10 seconds until every thread of a child process has stopped or exited."""
     if sys.platform == "linux":  # it delivers SIGSTOP to each thread separately
+        flags = os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG
+        deadline = time.monotonic() + _SUSPEND_SECONDS
         with suppress(ChildProcessError):
-            os.waitid(os.P_PID, pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            while os.waitid(os.P_PID, pid, flags) is None and time.monotonic() < deadline:
+                time.sleep(0.0005)
 
 
 def choose_kernel_transport(folder: str | None = None) -> dict[str, str]:
