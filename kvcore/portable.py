@@ -27,6 +27,7 @@ _SELECT_MAX = 500  # on Windows, select() takes at most 512 sockets
 _PR_SET_PDEATHSIG = 1  # linux/prctl.h
 _WAKE_SECONDS = 0.2
 _SUSPEND_SECONDS = 10.0
+_CLOCK_ID = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", 0))
 
 
 def start_detached(command: Sequence[str], **options: Any) -> "subprocess.Popen[bytes]":
@@ -81,7 +82,7 @@ def read_monotonic_ns() -> int:
     if sys.platform == "win32":
         return time.monotonic_ns()
     else:  # noqa: RET505 - for mypy; here `time.monotonic` stops during system sleep
-        return time.clock_gettime_ns(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+        return time.clock_gettime_ns(_CLOCK_ID)
 
 
 def raise_file_limit(unlimited: int) -> int:
