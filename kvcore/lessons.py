@@ -89,7 +89,7 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
     for source in _list_learner_files(course):
         name = source.relative_to(course).as_posix()
         target = folder / name
-        if source in notebooks(course) and target.exists() and not target.stat().st_size:
+        if target.exists() and not target.stat().st_size and source in notebooks(course):
             # Leave it: Jupyter restores an unreadable notebook from the copy that it made to save.
             messages.append(
                 f"{target}: is empty, probably after a failed save. Open it, and JupyterLab "
