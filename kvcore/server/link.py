@@ -13,7 +13,7 @@ length is limited. DATA frames are not buffered, so they need no limit.
 During an injected partition, a link discards its input, sends nothing and reports nothing, not even
 a close. That leaves a gap in the byte stream, so the link is closed when the partition heals.
 
-A link sends no pings: TCP keep-alive detects a dead host, and Raft detects a paused process.
+A link sends no pings: TCP timeouts detect a dead host, and Raft detects a paused process.
 However, a lagging peer stalls clients, so its link is closed if it reads nothing for
 `limits.PEER_WRITE_DEADLINE_NS`.
 """
@@ -32,7 +32,11 @@ from kvcore.server.handshake import Handshake, HandshakeError, Introduction, enc
 
 _DATA, _ADDRESSES = 0, 1
 _HEADER = Struct(">BI")
-_KEEPALIVE_S = (5, 1, 3)  # idle seconds, seconds between probes, number of probes
+# Keep-alive probes only an idle link. Without USER_TIMEOUT, Linux retransmits to a
+# dead host for 15 minutes, and that link locks out the peer if it restarts at another address. It
+# also ends a link whose peer reads nothing, so it is longer than the write deadline.
+_USER_TIMEOUT_MS = limits.PEER_WRITE_DEADLINE_NS // limits.MILLISECOND_NS + 2000
+_TCP_OPTIONS = {"KEEPIDLE": 5, "KEEPINTVL": 1, "KEEPCNT": 3, "USER_TIMEOUT": _USER_TIMEOUT_MS}
 
 
 class LinkOwner(Protocol):
@@ -325,6 +329,6 @@ def _configure_socket(sock: socket.socket) -> None:
     """Enable TCP keep-alive, to detect a dead host, and disable Nagle's algorithm."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    for name, value in zip(("KEEPIDLE", "KEEPINTVL", "KEEPCNT"), _KEEPALIVE_S, strict=True):
-        with suppress(AttributeError, OSError):  # not every system has all three
+    for name, value in _TCP_OPTIONS.items():
+        with suppress(AttributeError, OSError):  # not every system has all of them
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, f"TCP_{name}"), value)
