@@ -31,8 +31,8 @@ class SimulationStalled(NoTracebackError):  # noqa: N818 - it names a state
 
 
 CLOSED_MESSAGE = (
-    "This cluster is closed: opening a cluster closes the previous one. "
-    "Rerun the cell that opened it: cluster = Cluster.open(…)."
+    "This cluster is closed: opening a cluster closes the previous one, and so does close(). "
+    "Rerun the cell that opened it."
 )
 REWOUND_MESSAGE = (
     "This object dates from before the cluster was rewound. "

@@ -12,6 +12,9 @@ group of two or more servers gets its own network.
 
 `crash` maps to `docker kill`, and `pause` to `docker pause`. `power_cut` is not supported, because
 the page cache survives a killed container.
+
+Containers, volumes and networks are named like `<cluster.name>-n1` and `<cluster.name>-peers`.
+Their state is read from Docker each time, because users also change them directly.
 """
 
 import asyncio
@@ -22,6 +25,7 @@ import tarfile
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from kvcore.cluster import replicas
@@ -81,8 +85,7 @@ class DockerCluster(RealCluster):
     def servers(self) -> Sequence[ServerCard]:
         """The name, URL and status of each container."""
         return [
-            ServerCard(name, self._get_url(name), self._bind_status(name))
-            for name in self._containers
+            ServerCard(name, self._get_url(name), self._bind_status(name)) for name in self._ports
         ]
 
     def _get_url(self, name: str) -> str:
@@ -90,11 +93,24 @@ class DockerCluster(RealCluster):
 
     def _bind_status(self, name: str) -> Callable[[], str]:
         def get_status() -> str:
-            container = self._containers[name]
-            container.reload()
-            return _STATES.get(container.status, "crashed")
+            container = self._find_container(name)
+            return _STATES.get(container.status, "crashed") if container else "crashed"
 
         return get_status
+
+    def _find_container(self, name: str) -> Any | None:
+        from docker.errors import NotFound
+
+        try:
+            return self._engine.containers.get(f"{self.name}-{name}")
+        except NotFound:
+            return None
+
+    def _get_container(self, name: str | None) -> Any:
+        server = self._resolve_name(name)
+        if container := self._find_container(server):
+            return container
+        raise ValueError(f"{server}'s container was removed; replace_disk creates a new one")
 
     # Startup.
 
@@ -112,20 +128,17 @@ class DockerCluster(RealCluster):
 
         names = [f"n{index + 1}" for index in range(servers)]
         for attempt in range(_ATTEMPTS):
-            self._containers: dict[str, Any] = {}
             self._ports = dict(zip(names, free_ports(servers), strict=True))
-            self._peer_network = dict.fromkeys(names, "peers")
             try:
-                for name in names:
-                    self._containers[name] = self._create_container(name)
-                for container in self._containers.values():
+                containers = [self._create_container(name) for name in names]
+                for container in containers:
                     container.start()
                 break
             except APIError as error:
                 if "port is already allocated" not in str(error) or attempt == _ATTEMPTS - 1:
                     raise
-                for container in self._containers.values():
-                    container.remove(v=True, force=True)
+                for name in names:
+                    self._remove_container(name)
         self._wait(lambda: all(self._is_listening(name) for name in names))
         self._wait(self._has_meta_leader)
 
@@ -138,19 +151,21 @@ class DockerCluster(RealCluster):
             argv += ["-js", "-sd", "/data"]
         elif len(names) > 1:
             argv += ["--cluster_size", str(self._size)]
+        labels = engine.build_labels(self.name)
+        volume = self._engine.volumes.create(f"{self.name}-{name}", labels=labels)
         container = self._engine.containers.create(
             self._image,
             [*argv, *self._flags],
             name=f"{self.name}-{name}",
             hostname=name,
-            labels=engine.build_labels(self.name),
+            labels=labels,
             network=self._networks["clients"].name,
             ports={"4222/tcp": ("127.0.0.1", port)},
             dns=["127.0.0.1"],  # keep lookups of a stopped server's alias local
             cap_drop=["ALL"],
             security_opt=["no-new-privileges"],
             read_only=True,
-            mounts=[{"Type": "volume", "Target": "/data"}],  # the official NATS image has none
+            volumes=[f"{volume.name}:/data"],
             tmpfs={"/tmp": ""},  # noqa: S108 - the container's own
         )
         routes = [f"{_format_alias(peer)}:6222" for peer in names]
@@ -159,9 +174,17 @@ class DockerCluster(RealCluster):
         self._networks["peers"].connect(container, aliases=[_format_alias(name)])
         return container
 
+    def _remove_container(self, name: str) -> None:
+        """Remove a server's container and volume, if they exist."""
+        from docker.errors import NotFound
+
+        if container := self._find_container(name):
+            container.remove(force=True)
+        with suppress(NotFound):
+            self._engine.volumes.get(f"{self.name}-{name}").remove()
+
     def _is_listening(self, name: str) -> bool:
-        container = self._containers[name]
-        container.reload()
+        container = self._get_container(name)
         if container.status not in ("created", "running"):
             log_tail = container.logs(tail=30).decode("utf-8", "replace")
             raise RuntimeError(f"{name} did not start:\n{log_tail}")
@@ -170,13 +193,13 @@ class DockerCluster(RealCluster):
 
     def _read_port(self, name: str) -> None:
         """Refresh the published port, which Docker may change when a network is reconnected."""
-        ports = self._containers[name].attrs["NetworkSettings"]["Ports"].get("4222/tcp")
+        ports = self._get_container(name).attrs["NetworkSettings"]["Ports"].get("4222/tcp")
         if ports:
             self._ports[name] = int(ports[0]["HostPort"])
 
     def _has_meta_leader(self) -> bool:
         """Return whether every running server can reach the meta group's leader."""
-        for name in self._containers:
+        for name in self._ports:
             if self._bind_status(name)() == "up":
                 replies = request(self._get_url(name), "$JS.API.INFO", within=_REQUEST_SECONDS)
                 if not replies or "error" in replies[0]:
@@ -196,51 +219,51 @@ class DockerCluster(RealCluster):
     # Server faults.
 
     def _resolve_name(self, name: str | None) -> str:
-        if name is None and len(self._containers) == 1:
-            return next(iter(self._containers))
-        if name in self._containers:
+        if name is None and len(self._ports) == 1:
+            return next(iter(self._ports))
+        if name in self._ports:
             return str(name)
-        names = ", ".join(self._containers)
+        names = ", ".join(self._ports)
         raise ValueError(f"no server {name!r}; choose from {names}")
 
     async def crash(self, name: str | None = None) -> None:
         """Kill a container with `docker kill`. The page cache survives."""
-        container = self._containers[self._resolve_name(name)]
-        await asyncio.to_thread(container.kill)
+        container = self._get_container(name)
+        if container.status != "exited":
+            await asyncio.to_thread(container.kill)
         await asyncio.to_thread(container.wait)
 
     async def restart(self, name: str | None = None) -> None:
         """Restart a container with the same volume, and wait until it accepts clients."""
         server = self._resolve_name(name)
-        await asyncio.to_thread(self._containers[server].restart, timeout=5)
+        await asyncio.to_thread(self._get_container(server).restart, timeout=5)
         await asyncio.to_thread(self._wait, lambda: self._is_listening(server))
 
     async def pause(self, name: str | None = None) -> None:
         """Freeze a container with `docker pause`, leaving its connections open."""
-        await asyncio.to_thread(self._containers[self._resolve_name(name)].pause)
+        await asyncio.to_thread(self._get_container(name).pause)
 
     async def resume(self, name: str | None = None) -> None:
         """Resume a container with `docker unpause`."""
-        await asyncio.to_thread(self._containers[self._resolve_name(name)].unpause)
+        await asyncio.to_thread(self._get_container(name).unpause)
 
     # Membership.
 
     async def replace_disk(self, name: str | None = None) -> None:
         """Replace a container and its volume with new ones, which `restart` starts."""
         server = self._resolve_name(name)
-        await asyncio.to_thread(self._containers[server].remove, v=True, force=True)
-        self._containers[server] = await asyncio.to_thread(self._create_container, server)
-        assignment = dict(self._peer_network)
-        self._peer_network[server] = "peers"
+        assignment = await asyncio.to_thread(self._read_assignment)
+        await asyncio.to_thread(self._remove_container, server)
+        await asyncio.to_thread(self._create_container, server)
         await asyncio.to_thread(self._assign_networks, assignment)  # keep any partition
 
     async def add_server(self) -> str:
         """Start a new container with an empty volume, and return its server's name."""
         if self._size == 1:
             raise ValueError("a standalone server has no cluster to join; start with servers=3")
-        name = f"n{len(self._containers) + 1}"
-        self._ports[name], self._peer_network[name] = free_ports(1)[0], "peers"
-        self._containers[name] = await asyncio.to_thread(self._create_container, name)
+        name = f"n{len(self._ports) + 1}"
+        self._ports[name] = free_ports(1)[0]
+        await asyncio.to_thread(self._create_container, name)
         await self.restart(name)
         await asyncio.to_thread(self._wait, self._has_meta_leader)
         return name
@@ -264,7 +287,7 @@ class DockerCluster(RealCluster):
 
     async def partition(self, *groups: Sequence[str]) -> None:
         """Partition the peer network. Clients can still reach every server."""
-        parts = complete_partition(groups, list(self._containers))
+        parts = complete_partition(groups, list(self._ports))
         largest = max(parts, key=len)
         assignment: dict[str, str] = {}
         for number, part in enumerate(parts):
@@ -274,27 +297,31 @@ class DockerCluster(RealCluster):
 
     async def heal(self) -> None:
         """Reconnect all servers to the same peer network."""
-        await asyncio.to_thread(self._assign_networks, dict.fromkeys(self._containers, "peers"))
+        await asyncio.to_thread(self._assign_networks, dict.fromkeys(self._ports, "peers"))
+
+    def _read_assignment(self) -> dict[str, str]:
+        """Return the peer network of each server that has a container; "" if it is isolated."""
+        assignment = {}
+        for name in self._ports:
+            if container := self._find_container(name):
+                attached = container.attrs["NetworkSettings"]["Networks"]
+                keys = [key for key, network in self._networks.items() if network.name in attached]
+                assignment[name] = next((key for key in keys if key != "clients"), "")
+        return assignment
 
     def _assign_networks(self, assignment: dict[str, str]) -> None:
         """Attach each server to its assigned peer network; "" leaves it isolated."""
-        moving = [name for name in self._containers if assignment[name] != self._peer_network[name]]
+        current = self._read_assignment()
+        moving = [name for name in current if assignment.get(name, "peers") != current[name]]
         for name in moving:
-            if self._peer_network[name]:
-                self._networks[self._peer_network[name]].disconnect(
-                    self._containers[name], force=True
-                )
-                self._peer_network[name] = ""
+            if current[name]:
+                self._networks[current[name]].disconnect(self._get_container(name), force=True)
         for name in moving:
-            target = assignment[name]
-            if target:
+            if target := assignment.get(name, "peers"):
                 if target not in self._networks:
                     self._networks[target] = self._create_network(target, internal=True)
-                self._networks[target].connect(
-                    self._containers[name], aliases=[_format_alias(name)]
-                )
-                self._peer_network[name] = target
-            self._containers[name].reload()
+                container = self._get_container(name)
+                self._networks[target].connect(container, aliases=[_format_alias(name)])
             self._read_port(name)
 
     def close(self) -> None:

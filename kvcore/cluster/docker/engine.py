@@ -9,22 +9,26 @@ process sees its pipe close and removes them (`reap`). If both are killed, `clea
 leftovers by label. Images are kept for reuse.
 """
 
+import gc
 import os
 import platform
 import shutil
 import sys
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import psutil
 
+from kvcore.sim.errors import NoTracebackError
+
 CLUSTER = "kvcore.cluster"
 OWNER = "kvcore.owner"
 _ENGINE_SECONDS = 120  # stopping a container or importing an image can be slow
 
 
-class NoEngineError(RuntimeError):
+class NoEngineError(NoTracebackError):
     """Docker is not reachable. The message explains how to fix it."""
 
 
@@ -64,7 +68,22 @@ def connect() -> Any:
     return client
 
 
-_ALTERNATIVE = "Without Docker, Cluster.processes(3) runs the same servers as plain processes."
+def is_reachable() -> bool:
+    """Return whether `connect` would succeed."""
+    # docker-py leaves a socket that failed to connect to the garbage collector.
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", ResourceWarning)
+        try:
+            connect().close()
+        except NoEngineError:
+            pass
+        else:
+            return True
+        gc.collect()
+    return False
+
+
+_ALTERNATIVE = "In your own code, Cluster.processes(3) runs the same servers without Docker."
 
 
 def diagnose_error(error: str, host: str, *, is_installed: bool) -> str:
@@ -96,7 +115,7 @@ def build_labels(cluster: str) -> dict[str, str]:
 
 
 def remove(client: Any, cluster: str) -> int:
-    """Remove a cluster's containers (with volumes) and networks, and return how many."""
+    """Remove a cluster's containers, volumes and networks, and return how many."""
     from docker.errors import NotFound
 
     filters = {"label": f"{CLUSTER}={cluster}"}
@@ -107,9 +126,9 @@ def remove(client: Any, cluster: str) -> int:
             removed += 1
         except NotFound:
             continue  # removed concurrently
-    for network in client.networks.list(filters=filters):
+    for resource in [*client.volumes.list(filters=filters), *client.networks.list(filters=filters)]:
         try:
-            network.remove()
+            resource.remove()
             removed += 1
         except NotFound:
             continue

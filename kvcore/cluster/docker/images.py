@@ -23,8 +23,10 @@ from typing import Any
 
 from kvcore import executables
 from kvcore.cluster.programs import environment
+from kvcore.sim.errors import NoTracebackError
 
 ROOT = Path(__file__).resolve().parents[3]
+DOCKERFILE = ROOT / "docker" / "Dockerfile"
 BASE = "python:3.12-slim"
 NATS = "nats:2.15.2"
 LOCAL_NATS = "kvcore-nats:local"
@@ -35,7 +37,7 @@ _LIBRARY = re.compile(r"(?:=> |^\s+)(/\S+) \(0x", re.MULTILINE)  # matches `ldd`
 ProgressCallback = Callable[[str], None]
 
 
-class ImageError(RuntimeError):
+class ImageError(NoTracebackError):
     """An image cannot be pulled or built. The message gives the cause and any alternatives."""
 
 
@@ -88,8 +90,11 @@ def _pull(client: Any, tag: str, report: ProgressCallback) -> bool:
 
 
 def _ensure_kvcore(client: Any, report: ProgressCallback) -> str:
-    if not (ROOT / "docker" / "Dockerfile").exists():
-        raise ImageError(f"{ROOT} is not a kvcore checkout: docker/Dockerfile is missing")
+    if not DOCKERFILE.exists():
+        raise ImageError(
+            "The kvcore image is built from a checkout of the repository, but this installation "
+            "has no docker/Dockerfile. Clone the repository and run `make lab` there."
+        )
     tag = f"kvcore:{_hash_files(_SOURCES)}"
     if not _has_image(client, tag):
         base = _ensure_base(client, report)
