@@ -1,6 +1,7 @@
 """Configure nbval for the lessons. This file needs only the `course` extra."""
 
 import os
+from functools import cache
 from importlib.util import find_spec
 
 import nbformat
@@ -9,11 +10,14 @@ import nbval.plugin
 import pytest
 from jupyter_client.manager import KernelManager
 
+from kvcore.cluster.docker.engine import is_reachable
+from kvcore.cluster.docker.images import DOCKERFILE
 from kvcore.executables import find_executables
 from kvcore.portable import choose_kernel_transport
 
 # By the name that KVCORE_REQUIRE uses: what a tag such as "needs-go" asks for, and how to find it.
 NEEDS = {
+    "docker": ("Docker and a checkout", cache(lambda: DOCKERFILE.exists() and is_reachable())),
     "go": ("nats-server", lambda: any(find_executables("nats-server"))),
     "rocksdb": ("the package rocksdict", lambda: find_spec("rocksdict")),
 }
@@ -28,6 +32,8 @@ def pytest_configure(config: pytest.Config) -> None:
     """Run the lessons in this Python environment, and each notebook in one worker process."""
     config.addinivalue_line("markers", "xdist_group: runs in one worker process")
     config.addinivalue_line("markers", "nats: starts nats-server, the nats CLI or another client")
+    config.addinivalue_line("markers", "docker: starts containers")
+    config.addinivalue_line("markers", "serial: runs with no other test in parallel")
     if not (config.option.nbval_kernel_name or config.option.current_env):
         config.option.nbval_current_env = True
     if config.getoption("dist", "no") in ("load", "worksteal"):
@@ -42,8 +48,12 @@ def pytest_collectstart(collector: pytest.Collector) -> None:
     collector.skip_compare += ("text/markdown",)
     collector.add_marker(pytest.mark.xdist_group(collector.nodeid))  # its cells share a kernel
     collector.add_marker(pytest.mark.filterwarnings("default"))  # nbval emits warnings itself
-    if "needs-go" in nbformat.read(collector.path, 4).metadata.get("tags", ()):
+    tags = nbformat.read(collector.path, 4).metadata.get("tags", ())
+    if "needs-go" in tags:
         collector.add_marker(pytest.mark.nats)
+    if "needs-docker" in tags:
+        collector.add_marker(pytest.mark.docker)
+        collector.add_marker(pytest.mark.serial)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

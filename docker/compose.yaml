@@ -6,7 +6,7 @@
 #   docker compose -f docker/compose.yaml down              -v deletes the data and your work, too
 #
 # Ports are published on loopback only. Override them with N1_PORT, N2_PORT, N3_PORT and LAB_PORT.
-# Set KVCORE_BACKEND=nats to run the lessons against these three servers.
+# Set KVCORE_BACKEND=nats to run the lessons' client-only experiments on these three servers.
 # docker/README.md explains how to build without an image registry.
 
 name: kvcore

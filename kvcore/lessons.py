@@ -22,7 +22,7 @@ MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when
 PARTS = {  # by the number of their first lesson
     "00": "Part I: Streams, revisions, replication and partitions",
     "08": "Part II: Data over time",
-    "12": "Part III: Production",
+    "13": "Part III: Production",
     "b1": "Part IV: Build your own",
     "x1": "Extras",
 }

@@ -38,7 +38,8 @@ def merge_streams(outputs: list[nbformat.NotebookNode]) -> list[nbformat.Noteboo
 
 def clean(notebook: nbformat.NotebookNode) -> nbformat.NotebookNode:
     """Remove nondeterministic metadata and the outputs of exercises."""
-    notebook.metadata = {
+    notebook.metadata = {key: notebook.metadata[key] for key in {"tags"} & set(notebook.metadata)}
+    notebook.metadata |= {
         "kernelspec": {"display_name": "Python 3", "language": "python", "name": "python3"},
         "language_info": {"name": "python"},
     }

@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.analysis_cells import SKIPPED_CELLS
 from tests.support.connections import shares_fixtures, watch_connections
+from tests.support.docker_engine import STARTED_ENGINES, ensure_engine
 from tests.support.fault_stats import PROPERTY, format_summary
 
 NOT_FAST = ("slow", "nats", "docker", "browser", "serial", "soak")
@@ -44,6 +45,19 @@ def pytest_configure(config: pytest.Config) -> None:
     # A shell's background jobs ignore Ctrl-C, and so would the processes that tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     watch_connections(config)
+    config.pluginmanager.register(DockerEngine())
+
+
+class DockerEngine:
+    """Provides an engine to tests marked `docker`. A fixture would not reach a notebook's cells."""
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_setup(self, item: pytest.Item) -> None:
+        if item.get_closest_marker("docker"):
+            ensure_engine()
+
+    def pytest_unconfigure(self) -> None:
+        STARTED_ENGINES.close()
 
 
 @pytest.hookimpl(wrapper=True)

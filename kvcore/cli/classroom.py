@@ -27,7 +27,7 @@ _Feedback = Annotated[
     Path | None, typer.Option(metavar="DIR", help="Save the notebooks with their verdicts here.")
 ]
 _SharedBuilds = Annotated[
-    bool, typer.Option("--shared-builds", help="Students solved lesson 12 without a student ID.")
+    bool, typer.Option("--shared-builds", help="Students solved lesson 13 without a student ID.")
 ]
 
 

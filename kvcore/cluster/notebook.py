@@ -1,4 +1,4 @@
-"""Run notebook cells inside a simulation, and skip cells that the backend does not support.
+"""Run notebook cells inside a simulation.
 
 IPython runs each top-level statement of a cell through `run_code`. That method is replaced on the
 shell's instance: while a simulation is current, each statement, sync or async, runs on the
@@ -14,14 +14,6 @@ A widget callback (`call`) can arrive while a statement runs, either from anothe
 otherwise it runs immediately on the kernel's thread.
 
 One cluster is current at a time: opening another closes the first.
-
-A cell declares its backend requirements in its first line:
-
-    # needs: power_cut
-    # needs: Cluster.sim, to wait five minutes
-    # needs: kvcore, to detect a restart immediately
-
-Requirements are checked only while a real cluster is current. Cells without the line always run.
 
 Only IPython's shell is supported; elsewhere `kvcore.lab.run(main)` does the same.
 """
@@ -54,7 +46,6 @@ _SLEEP_WARNING = (
     "Write: await asyncio.sleep(…)\n"
 )
 
-_NEEDS = re.compile(r"# needs: (?P<what>[\w.]+)(?P<why>, .*)?")
 _LINE_CHARACTERS = 60
 
 
@@ -81,7 +72,6 @@ class Shell(ClusterScope):
         self._original = ipython.run_code
         self._kernel_loop = asyncio._get_running_loop()  # noqa: SLF001 - None outside a kernel
         ipython.run_code = self._run_code
-        ipython.input_transformers_post.append(self._skip_unsupported)
         ipython.set_custom_exc((asyncio.CancelledError, NatsError), self._show_reason)
         self._patches.enter_context(patch_user_clocks([ipython.user_ns]))
         StoppedCells(ipython)
@@ -111,10 +101,6 @@ class Shell(ClusterScope):
         return running_ipython() is not None
 
     # Statements.
-
-    def _skip_unsupported(self, lines: list[str]) -> list[str]:
-        message = "" if self.real is None else get_skip_reason("".join(lines), self.real)
-        return [f"print({message!r})\n"] if message else lines
 
     async def _run_code(self, code: Any, result: Any = None, *, async_: bool = False) -> bool:
         __tracebackhide__ = True
@@ -203,18 +189,6 @@ def running_ipython() -> Any:
     """Return the running IPython shell, or None, without importing IPython."""
     module = sys.modules.get("IPython")
     return module.get_ipython() if module is not None else None
-
-
-def get_skip_reason(cell: str, cluster: RealServers) -> str:
-    """Return why a cell must be skipped on this cluster, or "" if it can run."""
-    needs = _NEEDS.match(cell)
-    if needs is None:
-        return ""
-    what, why = needs["what"], needs["why"] or ""
-    if what == "Cluster.sim" or (what == "kvcore" and cluster.backend.startswith("nats")):
-        return f"Skipped on this cluster ({cluster.backend}): the cell needs {what}{why}."
-    reason = cluster.explain_unsupported(what) if what != "kvcore" else ""
-    return f"Skipped. {reason}" if reason else ""
 
 
 class StoppedCells:

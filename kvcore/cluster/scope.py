@@ -17,11 +17,6 @@ T = TypeVar("T")
 class RealServers(Protocol):
     """The part of a cluster of real servers that a scope uses."""
 
-    backend: str
-
-    def explain_unsupported(self, method: str) -> str:
-        """Return why a method is not supported, or "" if it is."""
-
     def close(self) -> None:
         """Close the cluster."""
 

@@ -3,7 +3,7 @@
 Every diagram has a title, alt text and an equivalent table. Colors come from `palette.py` and are
 never the only cue. Rendering is deterministic, so notebook outputs can be compared.
 
-    show(log_strip(entries, commit=4))
+    show(log_strip(entries))
 
 Diagrams are drawn on a `Canvas` (`svg.py`). Measurements are plotted with matplotlib (`plots.py`).
 """
@@ -14,7 +14,7 @@ from kvcore.viz.figure import Picture, show
 from kvcore.viz.logstrip import StripEntry, log_strip
 from kvcore.viz.overview import cluster_overview
 from kvcore.viz.replay import logs_at, servers_at
-from kvcore.viz.servercard import ServerState, state_card, state_cards
+from kvcore.viz.servercard import ServerState, state_cards
 from kvcore.viz.serverlogs import LogEntry, Pointers, ServerLog, server_logs
 from kvcore.viz.spacetime import (
     Band,
@@ -55,7 +55,6 @@ __all__ = [
     "servers_at",
     "show",
     "space_time_diagram",
-    "state_card",
     "state_cards",
     "timeline_of",
     "watch_views",

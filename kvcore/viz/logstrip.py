@@ -3,10 +3,10 @@
 A box shows the revision, the term if known, and `key=value`. Committed entries are filled,
 uncommitted entries are dashed, and truncated entries are struck through. An entry removed by a
 limit, rollup or purge has a dotted border and a reason. The bar on the left identifies the key,
-and "last" marks the entry that `get` returns. A vertical line marks the commit index.
+and "last" marks the entry that `get` returns. Vertical lines mark positions in the log.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, TypeAlias
 
 from kvcore.structs import FrozenStruct
@@ -47,7 +47,7 @@ class StripEntry(FrozenStruct):
 def log_strip(
     entries: Iterable[StripEntry],
     *,
-    commit: int | None = None,
+    marks: Mapping[str, int] | None = None,
     title: str = "log",
     boxes: int = 14,
     alt: str = "",
@@ -56,7 +56,7 @@ def log_strip(
 
     Args:
         entries: The messages, in any order.
-        commit: The commit index to mark, if any.
+        marks: Revisions after which to draw a line, by label, such as `{"ack floor": 2}`.
         title: The heading.
         boxes: The maximum number of boxes. The middle of a longer log is omitted.
         alt: Replaces the generated alt text.
@@ -73,12 +73,15 @@ def log_strip(
             _draw_ellipsis(canvas, x, y, item)
         else:
             _draw_entry(canvas, (x, y), item, keys.index(item.key), is_last=item.revision in last)
-    if commit is not None:
-        _draw_commit_line(canvas, shown, commit)
+    labels: dict[int, list[str]] = {}
+    for name, revision in (marks or {}).items():
+        labels.setdefault(revision, []).append(f"{name} {revision}")
+    for revision, names in labels.items():
+        _draw_mark(canvas, shown, revision, ", ".join(names))
     if not shown:
         canvas.text(_LEFT, _TOP + 28, "empty: no entries yet")
     table = _build_table(log, last)
-    description = alt or _build_alt_text(title, log, last, commit)
+    description = alt or _build_alt_text(title, log, last, marks or {})
     return Picture(
         canvas.render(_measure_height(shown, last), title, description), description, table
     )
@@ -182,20 +185,17 @@ def _draw_ellipsis(canvas: Canvas, x: float, y: float, omitted_count: int) -> No
     canvas.text(x + _BOX_WIDTH / 2, y + 40, f"{omitted_count} more", "small", text_anchor="middle")
 
 
-def _draw_commit_line(canvas: Canvas, shown: list[StripEntry | int], commit: int) -> None:
+def _draw_mark(canvas: Canvas, shown: list[StripEntry | int], revision: int, label: str) -> None:
     below = [
         slot
         for slot, entry in enumerate(shown)
-        if isinstance(entry, StripEntry) and entry.revision <= commit
+        if isinstance(entry, StripEntry) and entry.revision <= revision
     ]
     x, y = _locate_box(below[-1]) if below else (_LEFT - _BOX_WIDTH - _GAP, _TOP)
     line_x = x + _BOX_WIDTH + _GAP / 2
-    canvas.line(line_x, y - 8, line_x, y + _BOX_HEIGHT + 6, "ink-edge", stroke_width="2")
-    right = line_x > WIDTH - 120
-    anchor = "end" if right else "start"
-    canvas.text(
-        line_x + (4 if right else -2), y - 12, f"commit index {commit}", "small", text_anchor=anchor
-    )
+    canvas.line(line_x, y - 14, line_x, y + _BOX_HEIGHT + 6, "ink-edge", stroke_width="2")
+    offset, anchor = (-4, "end") if line_x > 7 * len(label) else (4, "start")
+    canvas.text(line_x + offset, y - 4, label, "small bold", text_anchor=anchor)
 
 
 def _build_table(log: Sequence[StripEntry], last: dict[int, str]) -> Table:
@@ -213,7 +213,7 @@ def _build_table(log: Sequence[StripEntry], last: dict[int, str]) -> Table:
 
 
 def _build_alt_text(
-    title: str, log: Sequence[StripEntry], last: dict[int, str], commit: int | None
+    title: str, log: Sequence[StripEntry], last: dict[int, str], marks: Mapping[str, int]
 ) -> str:
     if not log:
         return f"{title}: an empty log."
@@ -223,7 +223,7 @@ def _build_alt_text(
     truncated_count = sum(entry.state == "truncated" for entry in log)
     text += f", {removed_count} of them removed" if removed_count else ""
     text += f", {truncated_count} truncated" if truncated_count else ""
-    text += f", commit index {commit}" if commit is not None else ""
+    text += "".join(f", {name} {revision}" for name, revision in marks.items())
     lasts = ", ".join(f"{key} at {revision}" for revision, key in sorted(last.items())[:4])
     more = len(last) - 4
     tail = f" and {more} more" if more > 0 else ""

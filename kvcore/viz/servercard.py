@@ -89,11 +89,6 @@ def get_role_color(role: RoleLabel) -> str:
     return {"no replica": "follower", "pre-candidate": "candidate"}.get(role, role)
 
 
-def state_card(server: ServerState, *, alt: str = "") -> Picture:
-    """Draw a card for one server."""
-    return state_cards([server], alt=alt)
-
-
 def state_cards(
     servers: Sequence[ServerState], *, partition: Sequence[Sequence[str]] = (), alt: str = ""
 ) -> Picture:

@@ -56,14 +56,13 @@ def server_logs(
     *,
     pointers: Sequence[Pointers] = (),
     title: str = "logs",
-    columns: int = COLUMNS_COUNT,
     alt: str = "",
 ) -> Picture:
     """Draw the Raft log of each server, aligned by index.
 
-    If there are more than `columns` indexes (at most 8), the middle ones are omitted.
+    If there are more than 8 indexes, the middle ones are omitted.
     """
-    shown = _select_indexes(logs, pointers, min(columns, COLUMNS_COUNT))
+    shown = _select_indexes(logs, pointers)
     column_by_index = {index: column for column, index in enumerate(shown)}
     progress = {follower.server: follower for follower in pointers}
     canvas = Canvas()
@@ -78,16 +77,14 @@ def server_logs(
     return Picture(canvas.render(y, title, description), description, _build_table(logs, progress))
 
 
-def _select_indexes(
-    logs: Sequence[ServerLog], pointers: Sequence[Pointers], max_columns: int
-) -> list[int]:
+def _select_indexes(logs: Sequence[ServerLog], pointers: Sequence[Pointers]) -> list[int]:
     """Return the log indexes to draw, with 0 in place of the omitted range."""
     drawn = {entry.index: None for log in logs for entry in (*log.entries, *log.truncated)}
     drawn |= {follower.next: None for follower in pointers}
     indices = sorted(drawn)
-    if len(indices) <= max_columns:
+    if len(indices) <= COLUMNS_COUNT:
         return indices
-    return [*indices[:_HEAD_COUNT], 0, *indices[len(indices) - (max_columns - _HEAD_COUNT - 1) :]]
+    return [*indices[:_HEAD_COUNT], 0, *indices[len(indices) - (COLUMNS_COUNT - _HEAD_COUNT - 1) :]]
 
 
 def _count_omitted(logs: Sequence[ServerLog], shown: Sequence[int]) -> dict[str, int]:

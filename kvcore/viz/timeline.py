@@ -38,7 +38,6 @@ def timeline_of(
     since: Nanos,
     until: Nanos | None = None,
     operations: Sequence[TimelineCall] = (),
-    heartbeats: bool = False,
 ) -> Timeline:
     """Return a Raft group's events between two times. `operations` are in ms from `since`.
 
@@ -58,7 +57,7 @@ def timeline_of(
         messages=tuple(
             _build_arrow(message, group, to_ms)
             for message in sent
-            if (heartbeats or not message.is_heartbeat) and (message.arrived or message.is_lost)
+            if not message.is_heartbeat and (message.arrived or message.is_lost)
         ),
         bands=tuple(
             Band(start, stop or to_ms(end), tuple(servers), _label_band(record), sides_of(record))
@@ -78,7 +77,7 @@ def timeline_of(
             for record in on_lanes
             if record.time >= since and (label := _label_mark(record))
         ),
-        left_out=f"{hidden} heartbeats are not drawn." if hidden and not heartbeats else "",
+        left_out=f"{hidden} heartbeats are not drawn." if hidden else "",
     )
 
 

@@ -1,6 +1,6 @@
 """Diagram of the revisions that each watcher received, with one row per watcher.
 
-Each revision is marked "first" (in the initial data), "live", "again" (a duplicate), "skipped"
+Each revision is marked "initial" (in the initial data), "live", "again" (a duplicate), "skipped"
 (matching but never received), "before" (older than the watch) or "other key". A thick bar marks the
 end of the initial data.
 """
@@ -16,7 +16,7 @@ from kvcore.viz.svg import SMALL_CHARACTER, WIDTH, Canvas, fit
 _LEFT, _NAME_WIDTH, _TOP, _HEAD, _ROW = 16, 112, 38, 58, 40
 _MAX_PITCH, _GAP, _MIN_LABEL_PITCH = 84, 10, 62  # narrower columns show only symbols
 _SYMBOLS = {
-    "first": ("●", "client"),
+    "initial": ("●", "client"),
     "live": ("▶", "client"),
     "again": ("↻", "unknown"),
     "skipped": ("×", "lost"),
@@ -24,11 +24,11 @@ _SYMBOLS = {
     "other key": ("·", "follower"),
 }
 _LEGEND = {
-    "first": "in the initial data",
+    "initial": "in the initial data",
     "live": "live update",
     "again": "duplicate",
     "skipped": "matches, never received",
-    "before": "older than the watch",
+    "before": "replaced before the watch",
     "other key": "does not match",
 }
 
@@ -56,7 +56,7 @@ class WatchView(FrozenStruct):
         if count == 0:
             began = min((revision for revision in self.received if revision is not None), default=0)
             return "before" if not began or entry.revision < began else "skipped"
-        return "first" if self._find_position(entry.revision) < self._marker_position else "live"
+        return "initial" if self._find_position(entry.revision) < self._marker_position else "live"
 
     def _find_position(self, revision: int) -> int:
         return self.received.index(revision)
@@ -120,7 +120,7 @@ def _draw_header(canvas: Canvas, x: float, pitch: float, entry: StripEntry) -> N
     canvas.rect(x, _TOP, width, _HEAD - 4, "line-edge dotted" if is_removed else "ink-edge")
     canvas.text(x + 5, _TOP + 15, f"#{entry.revision}", f"small{quiet}")
     value = entry.value if entry.operation == "put" else "✕"
-    for line, (text, style) in enumerate(((entry.key.rpartition(".")[2], ""), (value, " bold"))):
+    for line, (text, style) in enumerate(((entry.key, ""), (value, " bold"))):
         label = fit(text, width - 6, SMALL_CHARACTER)
         canvas.text(x + 5, _TOP + 30 + 15 * line, label, f"small mono{style}{quiet}")
 

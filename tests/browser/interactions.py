@@ -111,35 +111,26 @@ LESSONS = {
         again=("player(",),
     ),
     "07": Lesson((*_predictions("07", "after"), Rerun(), *_predictions("07", "leader"))),
-    "08": Lesson(
-        _predictions("08", "depth", "gone", "expiry", "power", "compact"),
-    ),
-    "09": Lesson(
+    "08": Lesson(_predictions("08", "depth", "gone", "expiry")),
+    "09": Lesson(_predictions("09", "first", "skip")),
+    "10": Lesson(_predictions("10", "kill", "slow", "failover")),
+    "11": Lesson(
         (
-            *_predictions("09", "first", "empty", "cut", "skip", "freeze"),
-            Controls(
-                Click(("server n1", "pause n1"), "paused", "n1 is paused\n"),
-                Click(("resume n1",), "leader", "n1 is up\n", hidden="paused"),
-            ),
-        ),
-    ),
-    "10": Lesson(
-        (
-            *_predictions("10", "engines", "kill"),
+            *_predictions("11", "kill"),
             Controls(
                 Click(("server n1", "power cut n1"), "without power", "n1 is without power\n"),
                 Click(("restart n1",), "leader", r"n1 up, [1-9]\d* lost\n", _LEFT),
             ),
-            *_predictions("10", "single"),
+            *_predictions("11", "single", "engines"),
         ),
-        again=("# The same five minutes", "# Your turn: click the client"),
+        again=("lost_by = {}", "player("),
     ),
-    "11": Lesson(_predictions("11", "full", "old", "stale", "net", "interest", "lower")),
-    "12": Lesson((*_predictions("12", "unknown", "quiet", "shrink"), _STEPS)),
-    "13": Lesson(_predictions("13", "expiry", "late", "pause", "fence")),
-    "14": Lesson(_predictions("14", "behind", "empty", "join", "order", "lost")),
-    "15": Lesson(_predictions("15", "all", "half", "alone", "purge")),
-    "16": Lesson(_predictions("16", "defaults", "failover", "batch", "killed")),
+    "12": Lesson(_predictions("12", "full", "old", "interest")),
+    "13": Lesson((*_predictions("13", "unknown", "quiet"), _STEPS, *_predictions("13", "random"))),
+    "14": Lesson(_predictions("14", "late", "pause", "fence")),
+    "15": Lesson(_predictions("15", "empty", "order", "lost")),
+    "16": Lesson(_predictions("16", "all", "purge", "alone")),
+    "18": Lesson(_predictions("18", "failover", "minority", "batch")),
     "playground": Lesson(
         (
             Rerun("Run Interact"),

@@ -14,6 +14,7 @@ from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
 from tests.support.grading import solve
+from tests.support.require import mark_needs
 from tests.support.wait import eventually
 
 LESSON = find_lesson("b1")
@@ -139,11 +140,13 @@ def has_exited(pid):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("lesson", lessons(), ids=number)
+@pytest.mark.parametrize(
+    "lesson", [pytest.param(path, id=number(path), marks=mark_needs(path)) for path in lessons()]
+)
 def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
     monkeypatch.setenv("KVCOURSE_TIMEOUT_FACTOR", "10")
     solved = read_solved_cells(lesson)
-    if number(lesson) == "15":  # the reference imports its components, which earns nothing
+    if number(lesson) == "16":  # the reference imports its components, which earns nothing
         own = "components = {'publish': publish, 'client': ConfigClient, 'rollout': rollout}"
         solved = [own if "components = {" in source else source for source in solved]
     submit("solved", solved, lesson)
@@ -155,10 +158,10 @@ def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
 
 @pytest.mark.slow
 def test_classmates_answers_fail_even_with_the_classmates_id(monkeypatch):
-    lesson = find_lesson("12")
+    lesson = find_lesson("13")
     monkeypatch.setenv("KVCOURSE_STUDENT", "ada")
-    answers = right_answers("12c")[0].parts["violated"]
+    answers = right_answers("13c")[0].parts["violated"]
     for student in ("ada", "grace"):
         submit(student, ["%env KVCOURSE_STUDENT=ada", f"violated = {answers!r}"], lesson)
     rows = grade_class(lesson=lesson)
-    assert float(rows["grace"]["12c"]) < float(rows["ada"]["12c"]) == 1
+    assert float(rows["grace"]["13c"]) < float(rows["ada"]["13c"]) == 1

@@ -21,7 +21,6 @@ pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("containers")]  # one 
 SERVERS = ("n1", "n2", "n3")
 
 
-@pytest.mark.usefixtures("engine")
 def test_compose_cluster_requires_password_and_survives_server_failure(
     tmp_path: Path,
 ) -> None:

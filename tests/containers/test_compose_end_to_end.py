@@ -38,7 +38,7 @@ asyncio.run(main())
 
 
 @pytest.fixture
-def bases(engine: None) -> dict[str, str]:
+def bases() -> dict[str, str]:
     """Return variables that select locally built base images if python:slim is unavailable."""
     client = connect()
     try:
@@ -90,7 +90,6 @@ def test_jupyterlab_requires_token_reaches_servers_and_runs_part_one(
 
 @pytest.mark.soak
 @pytest.mark.parametrize("sync", ["", "always"])
-@pytest.mark.usefixtures("engine")
 def test_compose_nats_cluster_survives_server_failure(tmp_path: Path, sync: str) -> None:
     require("go")
     client = connect()

@@ -18,7 +18,6 @@ from tests.support.wait import HANG_S, eventually
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("containers")]  # one engine for all
 
 
-@pytest.mark.usefixtures("engine")
 def test_fault_methods_behave_as_on_other_backends() -> None:
     async def main() -> None:
         async with Cluster.docker(3) as cluster:
@@ -44,7 +43,6 @@ def test_fault_methods_behave_as_on_other_backends() -> None:
     assert list_remaining_clusters() == []
 
 
-@pytest.mark.usefixtures("engine")
 def test_restarted_server_keeps_address_and_data() -> None:
     async def main() -> None:
         async with Cluster.docker(1) as cluster:
@@ -61,7 +59,6 @@ def test_restarted_server_keeps_address_and_data() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.usefixtures("engine")
 def test_a_killed_kernel_leaves_no_container_network_or_volume() -> None:
     code = (
         "from kvcore.lab import Cluster; c = Cluster.docker(1); print(c.name, flush=True); input()"
@@ -83,9 +80,10 @@ def test_a_killed_kernel_leaves_no_container_network_or_volume() -> None:
     child.stdin.close()
     child.stdout.close()
     eventually(lambda: list_remaining_clusters() == [])
+    with docker_engine.engine() as client:
+        assert client.volumes.list(filters={"name": name}) == []
 
 
-@pytest.mark.usefixtures("engine")
 def test_clean_removes_only_orphaned_clusters_by_default() -> None:
     dead = subprocess.Popen([sys.executable, "-c", ""])
     dead.wait(HANG_S)

@@ -10,12 +10,11 @@ from kvcore.lessons import find_lesson
 from tests.support.grading import solve
 from tests.support.require import ROOT
 
-pytestmark = [pytest.mark.soak, pytest.mark.xdist_group("containers")]
+pytestmark = [pytest.mark.soak, pytest.mark.docker, pytest.mark.xdist_group("containers")]
 
 BASE = "kvcore-grader-base:local"
 
 
-@pytest.mark.usefixtures("engine")
 def test_grades_in_locked_down_container(tmp_path):
     guide = (ROOT / "docs/grading.md").read_text()
     build, run = re.search(r"(docker build .*)\n(docker run [^`]*)", guide).groups()

@@ -160,7 +160,7 @@ EXPECTED = [
 
 
 @pytest.fixture(scope="module", autouse=True)  # its sockets stay open during every test
-def nats_story(engine: None) -> Iterator[Future[PartitionTranscript] | None]:
+def nats_story() -> Iterator[Future[PartitionTranscript] | None]:
     """Run the scenario on nats-server in the background, because its timeouts take 30 seconds."""
     with ThreadPoolExecutor(1) as pool:
         is_here = not missing("go")

@@ -508,27 +508,6 @@ def test_switches_between_sim_and_processes(simulation):
     assert simulation.run(gone).stdout == "gone\n"
 
 
-def test_sim_only_cell_is_skipped_while_real_cluster_is_current(kernel):
-    waits = '# needs: Cluster.sim, to wait five minutes\nprint("waits")'
-    assert kernel.run(waits).stdout == "waits\n"
-    assert kernel.run("real = Cluster.processes(1)").error == ""
-    reply = kernel.run(waits)
-    assert (reply.error, reply.stderr, reply.stdout.count("\n")) == ("", "", 1)
-    assert reply.stdout.startswith(
-        "Skipped on this cluster (processes): the cell needs Cluster.sim"
-    )
-    assert kernel.run('print("needs nothing")').stdout == "needs nothing\n"
-    kernel.run("another = Cluster.processes(1)")  # closes the first
-    assert kernel.run(waits).stdout.startswith("Skipped")
-    kernel.run("real.close()")  # not the current cluster
-    assert kernel.run(waits).stdout.startswith("Skipped")
-    kernel.run("cluster = Cluster.sim(seed=1)")
-    assert kernel.run(waits).stdout == "waits\n"
-    kernel.run("third = Cluster.processes(1)")
-    kernel.run("third.close()")
-    assert kernel.run(waits).stdout == "waits\n"
-
-
 def test_cells_and_widget_messages_all_complete_during_run_all(kernel):
     comm_id = kernel.run("import ipywidgets; print(ipywidgets.Button().model_id)").stdout.strip()
     click = {"comm_id": comm_id, "data": {"method": "custom", "content": {"event": "click"}}}

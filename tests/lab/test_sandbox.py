@@ -17,7 +17,7 @@ from kvcore.sim.runtime import runner
 from kvcore.sim.runtime.cpu_time import Moment
 from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.viz import StripEntry
-from kvcourse.exercises.lesson10_storage.b_fsync_order import PendingWork
+from kvcourse.exercises.lesson11_storage.b_fsync_order import PendingWork
 from tests.support import wrong_code
 from tests.support.wait import HANG_S
 from tests.support.wrong_code import (

@@ -1,28 +1,29 @@
-"""The lesson notebooks run unchanged on real nats-server processes.
+"""The lessons run unchanged on nats-server.
 
-Outputs must match the stored simulator outputs after names and times are masked. The
-exceptions are skipped cells and cells that the NATS comparison table lists as different.
+Outputs must match the stored simulator outputs after names and times are masked, except for cells
+that the NATS comparison table lists as different.
 """
 
 import re
-from pathlib import Path
+from itertools import chain
 
 import nbformat
 import pytest
 
-from kvcore.cluster.notebook import get_skip_reason
-from kvcourse.exercises.lesson16_real_nats.comparison import EXPECTATIONS
-from tests.support.notebook import run
+from kvcore.lessons import find_lesson, notebooks, number
+from kvcourse.exercises.lesson18_real_nats.comparison import EXPECTATIONS
+from tests.lessons.test_structure import read
+from tests.support.notebook import run, text
 from tests.support.require import require
+from tests.support.sections import split_sections
 from tests.support.servers import running
 
-ROOT = Path(__file__).resolve().parents[2]
-LESSONS = ("01", "02", "03", "04", "08", "09", "11", "12", "13")
-NATS = "nats-processes"
-LACKS = {
-    NATS: ("power_cut", "partition", "heal", "cut", "swap", "rewind"),
-    "nats": ("crash", "restart", "pause", "resume", "power_cut", "partition", "cut", "swap"),
-}
+
+def uses_backend(cell):
+    return re.search(r"Cluster\.(open|auxiliary)\(", cell.source)
+
+
+LESSONS = [number(path) for path in notebooks() if any(map(uses_backend, read(path).cells))]
 
 _MASKS = (
     (re.compile(r"_INBOX\.\S+"), "<inbox>"),
@@ -53,150 +54,68 @@ _order_watch_marker()
 """
 
 
-class FakeCluster:
-    """A cluster that doesn't support the methods it is given."""
-
-    def __init__(self, backend, lacks=()):
-        self.backend = backend
-        self.lacks = lacks
-
-    def explain_unsupported(self, verb):
-        return f"This cluster has no {verb}." if verb in self.lacks else ""
+def mask(output):
+    """Hide names and times, and remove the blank lines that widgets leave."""
+    for pattern, replacement in _MASKS:
+        output = pattern.sub(replacement, output)
+    return re.sub(r"\n+", "\n", output).strip()
 
 
-def path(lesson):
-    (found,) = (ROOT / "course").glob(f"{lesson}_*.ipynb")
-    return found
-
-
-def text(cell):
-    """Return a cell's output as plain text."""
-    shown = []
-    for each in cell.outputs:
-        if each.output_type == "stream":
-            shown.append(each.text)
-        elif each.output_type == "error":
-            shown.append(f"{each.ename}: {each.evalue}")
-        elif each.get("data", {}).get("text/plain"):
-            shown.append(each.data["text/plain"] + "\n")
-    return "".join(shown)
-
-
-def masked(shown):
-    for pattern, mask in _MASKS:
-        shown = pattern.sub(mask, shown)
-    return shown
-
-
-def run_on_nats(lesson, **environment):
-    """Run a lesson on local nats-server processes or at NATS_URL, and return the notebook."""
-    notebook = nbformat.read(path(lesson), as_version=4)
-    notebook.cells.insert(0, nbformat.v4.new_code_cell(_ORDER_WATCH_MARKER))
+def run_on_nats(notebook, **environment):
+    """Run the sections that call `Cluster.open`, which are all that the backend affects."""
+    setup, *sections = split_sections(notebook).values()
+    is_in_setup = any(map(uses_backend, setup))
+    kept = [cells for cells in sections if is_in_setup or any(map(uses_backend, cells))]
+    patch = nbformat.v4.new_code_cell(_ORDER_WATCH_MARKER)
+    notebook.cells = [patch, *setup, *chain.from_iterable(kept)]
     notebook = run(notebook, KVCORE_BACKEND="nats", **environment)
+    assert [(c.id, out) for c in notebook.cells for out in c.outputs if "ename" in out] == []
     assert not notebook.cells.pop(0).outputs
     return notebook
 
 
 @pytest.mark.nats
-@pytest.mark.parametrize("lesson", LESSONS)
-def test_a_lesson_runs_on_nats_servers_from_the_same_notebook(lesson, monkeypatch):
+@pytest.mark.parametrize(
+    "lesson",  # lesson 10 races its handlers against timers of a second
+    [pytest.param(name, marks=pytest.mark.serial) if name == "10" else name for name in LESSONS],
+)
+def test_lesson_gives_the_same_outputs_on_nats_servers(lesson, monkeypatch):
     require("go")
     monkeypatch.delenv("NATS_URL", raising=False)
-    after = run_on_nats(lesson)
-    assert_only_unsupported_cells_skipped(lesson, after, NATS)
+    after = run_on_nats(read(find_lesson(lesson)))
     assert_outputs_match(lesson, after)
     if lesson == "03":  # the number of lost updates varies, but every put is stored
-        (race,) = [text(cell) for cell in code(after) if cell.id == "eight"]
+        (race,) = [text(cell) for cell in after.cells if cell.id == "eight"]
         assert (
             50 <= int(re.match(r"400 puts were stored, and the counter is (\d+)", race)[1]) <= 400
         )
 
 
 @pytest.mark.nats
-@pytest.mark.parametrize("lesson", ["02", "03", "11"])
-def test_external_nats_skips_disruptive_cells(lesson, tmp_path):
+def test_lessons_run_one_after_another_on_an_external_server(tmp_path):
     require("go")
     with running("nats-server", store=tmp_path / "store") as server:
-        after = run_on_nats(lesson, NATS_URL=server.url)
-    assert_only_unsupported_cells_skipped(lesson, after, "nats")
+        for lesson in LESSONS:
+            run_on_nats(read(find_lesson(lesson)), NATS_URL=server.url)
 
 
-def code(notebook):
-    return [cell for cell in notebook.cells if cell.cell_type == "code"]
-
-
-def assert_only_unsupported_cells_skipped(lesson, notebook, backend):
-    """Assert that no cell failed and that exactly the unsupported cells were skipped."""
-    errors = {
-        cell.id: text(cell)
-        for cell in code(notebook)
-        if any(each.output_type == "error" for each in cell.outputs)
-    }
-    assert not errors
-
-    lacks = FakeCluster(backend, LACKS[backend])
-    wanted = {
-        cell.id: why for cell in code(notebook) if (why := get_skip_reason(cell.source, lacks))
-    }
-    skipped = {cell.id: text(cell) for cell in code(notebook) if "Skipped" in text(cell)}
-    assert sorted(skipped) == sorted(wanted)
-    for cell, why in wanted.items():
-        assert skipped[cell].startswith(why.partition(".")[0]), skipped[cell]
-        assert skipped[cell].count("\n") == 1
+@pytest.mark.nats
+def test_consumer_failover_gives_the_same_outputs_on_nats_servers():
+    require("go")
+    notebook = read(find_lesson("10"))
+    _, failover = notebook.cells = [c for c in notebook.cells if c.id in ("setup", "failover")]
+    failover.source, count = re.subn(
+        r"Cluster.sim\(.*", "Cluster.nats_processes(3)", failover.source
+    )
+    assert count == 1
+    assert_outputs_match("10", run(notebook))
 
 
 def assert_outputs_match(lesson, notebook):
-    """Compare masked outputs, except for skipped cells and documented differences."""
-    stored = {cell.id: cell for cell in nbformat.read(path(lesson), as_version=4).cells}
+    """Compare masked outputs, except for documented differences."""
+    stored = {cell.id: cell for cell in read(find_lesson(lesson)).cells}
     may_differ = {cell for row in EXPECTATIONS if row.differs for cell in row.cells}
-    for cell in code(notebook):
-        tags = set(cell.metadata.get("tags", []))
-        if text(cell).startswith("Skipped") or tags & {"exercise", "nbval-ignore-output"}:
-            continue
+    for cell in notebook.cells:
         is_replica_table = "The animation needs the simulator" in text(cell)
         if f"{lesson} {cell.id}" not in may_differ and not is_replica_table:
-            before = plain(text(stored[cell.id]))
-            assert masked(plain(text(cell))) == masked(before), cell.id
-
-
-def plain(shown):
-    """Remove the blank lines that widgets leave."""
-    return re.sub(r"\n+", "\n", shown).strip()
-
-
-@pytest.mark.parametrize("backend", [NATS, "nats"])
-def test_at_most_five_experiment_cells_of_a_lesson_are_skipped(backend):
-    for each in sorted((ROOT / "course").glob("[0-9]*.ipynb")):
-        cells = code(nbformat.read(each, as_version=4))
-        cells = [cell for cell in cells if "analysis" not in cell.metadata.get("tags", [])]
-        skipped = [
-            cell.id
-            for cell in cells
-            if get_skip_reason(cell.source, FakeCluster(backend, LACKS[backend]))
-        ]
-        assert len(skipped) <= 5, skipped
-
-
-def test_cell_is_skipped_only_when_backend_lacks_method():
-    cell = '# needs: power_cut\nawait cluster.power_cut("n1")\n'
-    assert (
-        get_skip_reason(cell, FakeCluster("nats", ("power_cut",)))
-        == "Skipped. This cluster has no power_cut."
-    )
-    assert get_skip_reason(cell, FakeCluster("processes")) == ""
-    assert get_skip_reason(cell.partition("\n")[2], FakeCluster("nats", ("power_cut",))) == ""
-
-
-def test_kvcore_only_cell_is_skipped_on_nats():
-    cell = "# needs: kvcore, to hear of a restart at once\n"
-    said = "the cell needs kvcore, to hear of a restart at once."
-    assert get_skip_reason(cell, FakeCluster("nats")) == f"Skipped on this cluster (nats): {said}"
-    assert get_skip_reason(cell, FakeCluster("processes")) == ""
-
-
-def test_cell_runs_without_needs_comment():
-    cluster = FakeCluster("nats")
-    cell = ["# needs: Cluster.sim, to wait five minutes\n", "await asyncio.sleep(301)\n"]
-    said = "Skipped on this cluster (nats): the cell needs Cluster.sim, to wait five minutes."
-    assert get_skip_reason("".join(cell), cluster) == said
-    assert get_skip_reason(cell[1], cluster) == ""
+            assert mask(text(cell)) == mask(text(stored[cell.id])), cell.id

@@ -12,7 +12,7 @@ from tests.support import grading, notebook
 
 LESSONS = [
     path
-    for number in ("04", "05", "06", "07", "12", "13")
+    for number in ("04", "05", "06", "07", "13", "14")
     for path in COURSE.glob(f"{number}_*.ipynb")
 ]
 BUSY = "import os; parent = os.getppid()\nwhile os.getppid() == parent: pass"

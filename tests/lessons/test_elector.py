@@ -1,4 +1,4 @@
-"""The check of exercise 13b accepts other designs, shrinks random faults and stops broken code."""
+"""The check of exercise 14b accepts other designs, shrinks random faults and stops broken code."""
 
 import asyncio
 from contextlib import suppress
@@ -8,7 +8,7 @@ import pytest
 
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.exercise import grade
-from kvcourse.exercises.lesson13_leases import b_elector, election_tests
+from kvcourse.exercises.lesson14_leases import b_elector, election_tests
 from tests.support.grading import TIMEOUT_FACTOR
 from tests.support.wait import HANG_S
 
@@ -39,7 +39,7 @@ async def elect_with_task_and_release(kv, name, job):
 
 
 def test_accepts_background_renewal_and_conditional_release():
-    result = grade("13b", (OPTIONS, elect_with_task_and_release), timeout_factor=TIMEOUT_FACTOR)
+    result = grade("14b", (OPTIONS, elect_with_task_and_release), timeout_factor=TIMEOUT_FACTOR)
     assert result, result.text
 
 
@@ -61,14 +61,14 @@ async def elect_with_timeout_block(kv, name, job):
 
 
 def test_accepts_a_full_ttl_counted_from_the_request():
-    result = grade("13b", (OPTIONS, elect_with_timeout_block), timeout_factor=TIMEOUT_FACTOR)
+    result = grade("14b", (OPTIONS, elect_with_timeout_block), timeout_factor=TIMEOUT_FACTOR)
     assert result, result.text
 
 
 def test_random_faults_are_shrunk_and_drawn(monkeypatch):
     monkeypatch.setattr(election_tests, "TARGETED_TESTS", ())
     answers = (OPTIONS, b_elector.elect_ignores_timeout)
-    verdict = grade("13b", answers, range(1, 21), timeout_factor=TIMEOUT_FACTOR).verdict
+    verdict = grade("14b", answers, range(1, 21), timeout_factor=TIMEOUT_FACTOR).verdict
     assert verdict.hint == "ignores_timeout"
     assert "(faults: " in verdict.observed
     assert "fails with 1 fault (shrunk from 4)" in verdict.trace[0]
@@ -77,7 +77,7 @@ def test_random_faults_are_shrunk_and_drawn(monkeypatch):
 
 def test_diagram_shows_renewals_and_expiry():
     answers = (OPTIONS, b_elector.elect_ignores_timeout)
-    picture = grade("13b", answers, timeout_factor=TIMEOUT_FACTOR).verdict.diagram()
+    picture = grade("14b", answers, timeout_factor=TIMEOUT_FACTOR).verdict.diagram()
     *renewals, expiry = (row for row in picture.table.rows if row[-1].startswith("lease"))
     assert float(expiry[0]) - float(renewals[-1][0]) == pytest.approx(election_tests.TTL_SECONDS)
     assert f"lease expired at {expiry[0]} s" in picture.alt
@@ -118,6 +118,6 @@ def omit_async(_kv, _name, job):
     ],
 )
 def test_broken_code_gets_a_verdict(elector, hints):
-    result = grade("13b", (OPTIONS, elector))
+    result = grade("14b", (OPTIONS, elector))
     assert result.status == "NOT YET", result.text
     assert result.verdict.hint in hints

@@ -59,8 +59,8 @@ def test_first_solution_passes(lesson):
 )
 def test_all_solutions_pass(lesson, seeds):
     name = number(lesson)
-    # In lesson 15, each seed simulates a day of twenty services.
-    grades = grading.grade_right(name, seeds[:11] if name == "15" else seeds)
+    # In lesson 16, each seed simulates a day of twenty services.
+    grades = grading.grade_right(name, seeds[:11] if name == "16" else seeds)
     assert grades
     assert [str(grade) for grade in grades if not grade.ok] == []
 

@@ -8,9 +8,9 @@ import pytest
 
 from kvcore.lab.checks.answers import wrong_answers
 from kvcore.lab.checks.exercise import grade
-from kvcourse.exercises.lesson15_fleet import c_rollout, d_game_day
-from kvcourse.exercises.lesson15_fleet.d_game_day import COMPONENT_EXERCISES, components_with_watch
-from kvcourse.exercises.lesson15_fleet.game_day import run_game_day
+from kvcourse.exercises.lesson16_fleet import c_rollout, d_game_day
+from kvcourse.exercises.lesson16_fleet.d_game_day import COMPONENT_EXERCISES, components_with_watch
+from kvcourse.exercises.lesson16_fleet.game_day import run_game_day
 from tests.support.grading import TIMEOUT_FACTOR
 
 SILENT_ZONE_SEED = 4
@@ -25,8 +25,8 @@ def test_rejects_every_wrong_component_even_if_the_days_pass(component, exercise
     for answer in wrong_answers(exercise_id):
         (wrong,) = answer.parts.values()
         components = components_with_watch | {component: wrong}
-        result = grade("15d", (components,), timeout_factor=TIMEOUT_FACTOR)
-        assert result.hint_id == "15d.component_fails", answer.approach
+        result = grade("16d", (components,), timeout_factor=TIMEOUT_FACTOR)
+        assert result.hint_id == "16d.component_fails", answer.approach
         assert result.verdict.score == (2, 7)
         assert result.verdict.diagram is passing_day.draw
 
@@ -34,8 +34,8 @@ def test_rejects_every_wrong_component_even_if_the_days_pass(component, exercise
 @pytest.mark.slow
 def test_long_partition_exposes_a_rollout_that_trusts_silence():
     components = components_with_watch | {"rollout": c_rollout.rollout_looks_once_for_failures}
-    result = grade("15d", (components,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)
-    assert result.hint_id == "15d.spreads_bad_release"
+    result = grade("16d", (components,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)
+    assert result.hint_id == "16d.spreads_bad_release"
     assert result.verdict.score == (2, 4)
     assert "unhealthy 6" in result.verdict.diagram().alt
 
@@ -52,4 +52,4 @@ def test_rollout_may_use_a_monotonic_deadline():
     async def rollout(*args):
         return await c_rollout._run_stages(*args, is_healthy=is_healthy)
 
-    assert grade("15c", (rollout,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)
+    assert grade("16c", (rollout,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)

@@ -5,12 +5,13 @@ import re
 import nbformat
 import pytest
 
-from kvcore.lessons import COURSE, number
+from kvcore.lessons import COURSE, PARTS, START_PAGE, number
 from tests.lessons.test_structure import LESSONS, NOTEBOOKS, cells
 from tests.support import grading
 from tests.support.sections import split_sections
 
 GUIDE = (COURSE / "INSTRUCTOR.md").read_text(encoding="utf-8")
+SCHEDULED = [*LESSONS, *sorted(COURSE.glob("build_*.ipynb"))]
 DEMONSTRATION = "demonstration"
 DEMONSTRATION_MINUTES = 5
 
@@ -30,7 +31,13 @@ def minutes(path):
 
 def test_schedule_durations_match_lessons():
     _, *lessons, _ = rows("Schedules")
-    assert {row[0][:2]: int(row[1]) for row in lessons} == {p.name[:2]: minutes(p) for p in LESSONS}
+    assert [int(row[1]) for row in lessons] == [minutes(path) for path in SCHEDULED]
+
+
+def test_guide_readme_and_start_page_name_the_same_parts():
+    for path in (COURSE / "INSTRUCTOR.md", COURSE.parent / "README.md", COURSE / START_PAGE):
+        found = re.findall(r"(?:\*\*|### )(Part [IV]+: [^*\\]+|Extras)", path.read_text("utf-8"))
+        assert found == list(PARTS.values()), path
 
 
 def test_schedule_totals():
@@ -43,8 +50,9 @@ def test_schedule_totals():
                 is_whole = DEMONSTRATION not in row[column]
                 taken = int(row[1]) if is_whole else DEMONSTRATION_MINUTES
                 sums[part] = sums.get(part, 0) + taken
-        assert together[column] == ", ".join(map(str, sums.values())), titles[column]
-    assert int(together[1]) == sum(map(minutes, LESSONS))
+        order = sorted(sums, key=lambda part: [int(each) for each in re.findall(r"\d+", part)])
+        assert together[column] == ", ".join(str(sums[part]) for part in order), titles[column]
+    assert int(together[1]) == sum(map(minutes, SCHEDULED))
 
 
 @pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda p: p.stem)

@@ -1,8 +1,6 @@
-"""Lesson 11's expected answers match the behavior of kvcore and nats-server."""
+"""Lesson 12's expected answers match the behavior of kvcore and nats-server."""
 
 import asyncio
-import json
-from random import Random
 
 import nats
 import pytest
@@ -10,19 +8,10 @@ from nats.js.errors import APIError, KeyNotFoundError
 
 from kvcore.cluster import run_isolated
 from kvcore.lab.checks.answers import right_answers
-from kvcourse.exercises.lesson11_limits import a_full_stream, b_discard_policy, c_live_settings
-from kvcourse.exercises.lesson11_limits.limit_model import (
-    CORRECT_MODEL,
-    MISCONCEPTIONS,
-    Stored,
-    predict_outcome,
-    size_of,
-)
+from kvcourse.exercises.lesson12_limits import a_full_stream, b_live_settings
 from tests.support.require import require
 from tests.support.servers import running
-from tests.support.wait import HANG_S
 
-SEEDS = (1, 2, 3, 4)
 each_server = pytest.mark.parametrize(
     "kind", ["kvcore", pytest.param("nats-server", marks=pytest.mark.nats)]
 )
@@ -89,10 +78,10 @@ async def ten_writes(client):
 
 
 @each_server
-def test_11a_write_outcomes_match_server(kind):
+def test_12a_write_outcomes_match_server(kind):
     right = {name: question.right for name, question in a_full_stream.WRITES.items()}
     assert run_on(kind, ten_writes) == right
-    assert right_answers("11a")[0].ordered(("outcomes",))[0] == right
+    assert right_answers("12a")[0].ordered(("outcomes",))[0] == right
 
 
 FIELDS = {
@@ -141,65 +130,7 @@ async def reads(kv):
 
 
 @each_server
-def test_11c_config_changes_match_server(kind):
-    assert sorted(FIELDS) == sorted(c_live_settings.CHANGES)
-    right = {name: question.right for name, question in c_live_settings.CHANGES.items()}
+def test_12b_config_changes_match_server(kind):
+    assert sorted(FIELDS) == sorted(b_live_settings.CHANGES)
+    right = {name: question.right for name, question in b_live_settings.CHANGES.items()}
     assert run_on(kind, six_changes) == right
-
-
-async def send_writes(client, seed):
-    """Send the check's generated writes and return their outcomes."""
-    js, rng, outcomes = client.jetstream(), Random(seed), []
-    for number, cfg in enumerate(b_discard_policy.generate_configs(rng)):
-        name, there = f"SCRAP{number}", []
-        fields = {key: value for key, value in cfg.items() if key != "history"}
-        history = cfg["history"]
-        await js.add_stream(name=name, subjects=["s.>"], max_msgs_per_subject=history, **fields)
-        for write in b_discard_policy.generate_writes(rng):
-            headers = {"KV-Operation": "DEL"} if write.header else None
-            try:
-                ack = await js.publish(write.subject, write.body, headers=headers)
-            except APIError as error:
-                outcomes.append(error.description)
-                continue
-            left, size = await get_stream_contents(client, name)
-            outcomes.append([each.revision for each in there if each.revision not in left])
-            there.append(Stored(ack.seq, write.subject, size_of(write)))
-            there = [each for each in there if each.revision in left]
-            assert sum(each.size for each in there) == size
-        await js.delete_stream(name)
-    return outcomes
-
-
-async def get_stream_contents(client, name):
-    """The revisions that a stream still has, and its bytes."""
-    told = await client.request(
-        f"$JS.API.STREAM.INFO.{name}", b'{"deleted_details": true}', timeout=HANG_S
-    )
-    state = json.loads(told.data)["state"]
-    numbers = range(state["first_seq"], state["last_seq"] + 1)
-    return [seq for seq in numbers if seq not in (state.get("deleted") or ())], state["bytes"]
-
-
-@each_server
-@pytest.mark.parametrize("seed", SEEDS)
-def test_11b_expected_outcomes_match_server(kind, seed):
-    assert run_on(kind, lambda client: send_writes(client, seed)) == [
-        case.outcome for case in b_discard_policy.generate_cases(seed)
-    ]
-
-
-@pytest.mark.parametrize("seed", SEEDS)
-def test_11b_model_and_solutions_match_expected_outcomes(seed):
-    admits = [each.ordered(("admit",))[0] for each in right_answers("11b")]
-    for case in b_discard_policy.generate_cases(seed):
-        assert predict_outcome(CORRECT_MODEL, case.write, case.state, case.cfg) == case.outcome
-        for admit in admits:
-            assert admit(case.write, list(case.state), dict(case.cfg)) == case.outcome
-
-
-def test_default_seeds_expose_every_misconception():
-    cases = [case for seed in (1, 2) for case in b_discard_policy.generate_cases(seed)]
-    for belief in MISCONCEPTIONS:
-        given = [predict_outcome(belief, case.write, case.state, case.cfg) for case in cases]
-        assert given != [case.outcome for case in cases], belief

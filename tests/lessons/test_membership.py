@@ -1,15 +1,14 @@
-"""The answers of exercise 14b hold in the simulator, and the optional cell explains a skip."""
+"""The answers of exercise 15b hold in the simulator."""
 
 import asyncio
 
 import pytest
 
 from kvcore.cluster import run_isolated
-from kvcourse.exercises.lesson14_membership.b_safe_sequences import end_states_by_counting
-from kvcourse.exercises.lesson14_membership.experiments import (
+from kvcourse.exercises.lesson15_membership.b_safe_sequences import end_states_by_counting
+from kvcourse.exercises.lesson15_membership.experiments import (
     BUCKET,
     create_orders,
-    open_containers,
 )
 
 pytestmark = pytest.mark.slow
@@ -97,9 +96,3 @@ def test_sequence_ends_in_the_state_that_the_quiz_expects(sequence, question, se
         return "needs recovery"
 
     assert run_isolated(find_end_state, seed=seed, servers=3) == end_states_by_counting[question]
-
-
-def test_optional_cell_is_skipped_without_docker(monkeypatch, capsys):
-    monkeypatch.setenv("DOCKER_HOST", "tcp://127.0.0.1:1")
-    assert open_containers(enabled=True) is None
-    assert capsys.readouterr().out.startswith("Skipped. ")

@@ -20,7 +20,7 @@ from nats.js.errors import APIError, BucketNotFoundError, NoKeysError, NoStreamR
 from kvcore.cluster import Cluster, run_isolated
 from kvcore.cluster.programs import free_ports
 from kvcore.cluster.remote import run_and_close
-from kvcourse.exercises.lesson16_real_nats.comparison import (
+from kvcourse.exercises.lesson18_real_nats.comparison import (
     EXPECTATIONS,
     NATS_VERSION,
     expectations,
@@ -159,7 +159,7 @@ def test_bucket_defaults(kind):
 
 @pytest.mark.nats
 @pytest.mark.parametrize("kind", KINDS)
-def test_restart_durability_and_engine_validation(kind):
+def test_restart_durability(kind):
     async def scenario(cluster):
         js = (await cluster.connect()).jetstream()
         kv = await js.create_key_value(bucket="disk")
@@ -167,17 +167,15 @@ def test_restart_durability_and_engine_validation(kind):
         await (await js.key_value("brief")).put("key", b"v")
         for number in range(200):
             await kv.put(f"k{number}", b"v")
-        engine = await try_unknown_engine(js)
         await cluster.crash()
         await cluster.restart()
         js = (await cluster.connect()).jetstream()
         found = await (await js.key_value("disk")).keys()
-        return 200 - len(found), await remains(js, "brief"), engine
+        return 200 - len(found), await remains(js, "brief")
 
-    lost, memory, engine = run_scenario(kind, 1, scenario)
+    lost, memory = run_scenario(kind, 1, scenario)
     assert (str(lost) if lost else "none") == get_expected("kill", kind)
     assert memory == get_expected("memory", kind)
-    assert engine == get_expected("engine", kind)
 
 
 async def remains(js, bucket):
@@ -186,18 +184,8 @@ async def remains(js, bucket):
     except BucketNotFoundError:
         return "gone"
     except NoKeysError:
-        return "there, empty"
+        return "exists, but empty"
     return f"there: {keys}"
-
-
-async def try_unknown_engine(js):
-    try:
-        await js.add_stream(
-            name="KV_odd", subjects=["$KV.odd.>"], metadata={"kvcore.engine": "floppy"}
-        )
-    except APIError as error:
-        return f"refused: {error.err_code}"
-    return "made"
 
 
 @pytest.mark.nats
@@ -329,8 +317,8 @@ async def try_create_bucket(nc):
     except APIError as error:
         if error.err_code == 10008:
             return ""
-        return f"refused: {error.err_code}"
-    return "made"
+        return f"rejected: {error.err_code}"
+    return "created"
 
 
 async def direct(nc):
@@ -356,9 +344,9 @@ async def longest_silence(nc):
 def test_nats_server_quorum_loss_and_election():
     observed = run_scenario("nats", 3, lambda cluster: lost_quorum(cluster, "nats"))
     assert observed["leader"] in THREE
-    assert get_expected("leader", "nats") == "chance"
+    assert get_expected("leader", "nats") == "varies"
     assert observed["placing"] == get_expected("placing", "nats")
-    assert get_expected("minority", "nats") == f"{observed['minority']}, perhaps an old one"
+    assert get_expected("minority", "nats") == f"{observed['minority']}, possibly stale"
     assert observed["puts"][0] == "unknown"
     assert observed["puts"][-1] == "refused"
     assert observed["quorum"] >= seconds(get_expected("quorum", "nats"))[0] - 1

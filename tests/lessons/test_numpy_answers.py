@@ -39,7 +39,7 @@ def load_numpy_solution(exercise_id):
     "exercise_id",
     [
         pytest.param(
-            task.id, marks=pytest.mark.soak if task.id[:2] in ("15", "b5") else pytest.mark.slow
+            task.id, marks=pytest.mark.soak if task.id[:2] in ("16", "b5") else pytest.mark.slow
         )
         for lesson in lessons()
         for task in grading.exercises(number(lesson))

@@ -1,7 +1,7 @@
-"""The recorded replies of exercise 16a match a real nats-server.
+"""The recorded replies of exercise 18a match a real nats-server.
 
 `record` reproduces the seven situations. Its result, as JSON, is the content of
-course/kvcourse/exercises/lesson16_real_nats/answers.json.
+course/kvcourse/exercises/lesson18_real_nats/answers.json.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from nats.errors import Error as NatsError
 
 from kvcore.cluster import Cluster
 from kvcore.cluster.remote import run_and_close
-from kvcourse.exercises.lesson16_real_nats import a_replica_health
+from kvcourse.exercises.lesson18_real_nats import a_replica_health
 from tests.support.require import require
 
 UP = (True, False)  # current, offline

@@ -57,7 +57,7 @@ def test_the_text_holds_with_another_seed_and_every_cell_run_twice(path):
 
 
 @pytest.mark.soak
-@each_lesson
+@pytest.mark.parametrize("path", sample_notebooks(serial_if_real=True))
 @pytest.mark.parametrize("seed", [3, 4, 5])
 def test_the_text_holds_with_more_seeds(path, seed):
     assert problems(run(read_with_seed(path, seed))) == []

@@ -1,4 +1,4 @@
-"""Lesson 14's runbook, and its statements about empty disks, hold on real nats-servers."""
+"""The production guide's runbook, and lesson 15's claims about empty disks, hold on nats-server."""
 
 import os
 import re
@@ -9,20 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.lessons import COURSE
-from tests.lessons.test_structure import cells
 from tests.support.real_cluster import ConfiguredCluster
-from tests.support.require import program, require
+from tests.support.require import ROOT, program, require
 from tests.support.wait import HANG_S, eventually
 
 pytestmark = [pytest.mark.nats, pytest.mark.serial]
 
-LESSON = COURSE / "14_snapshots_and_membership.ipynb"
+GUIDE = (ROOT / "docs" / "production.md").read_text(encoding="utf-8")
 FOUNDERS = ("n1", "n2", "n3")
 
 
-def read_commands(cell_id):
-    (text,) = [cell.source for cell in cells(LESSON, "markdown") if cell.id == cell_id]
+def read_commands(heading):
+    text = GUIDE.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     return "".join(re.findall(r"```sh\n(.*?)```", text, re.DOTALL)).splitlines()
 
 
@@ -128,7 +126,7 @@ def operator(tmp_path):
 
 
 def test_runbook_replaces_a_dead_server(operator):
-    report, remove, check_meta, *check_bucket, _, _ = read_commands("runbook-replace")
+    report, remove, check_meta, *check_bucket, _, _ = read_commands("Replace a server")
     operator.write_without_n3()
     operator.servers.start("n4")
     eventually(lambda: "n4" in operator.list_peer_ids())
@@ -143,7 +141,7 @@ def test_runbook_replaces_a_dead_server(operator):
 
 
 def test_runbook_evacuates_a_running_server(operator):
-    _, remove, _, *check_bucket, evacuate, step_down = read_commands("runbook-replace")
+    _, remove, _, *check_bucket, evacuate, step_down = read_commands("Replace a server")
     servers = operator.servers
     servers.start("n4")
     eventually(lambda: "n4" in operator.list_peer_ids())
@@ -161,7 +159,7 @@ def test_runbook_evacuates_a_running_server(operator):
 
 
 def test_runbook_recovers_from_a_lost_majority(operator):
-    rescue, report, remove, *check_bucket, list_keys = read_commands("runbook-majority")
+    rescue, report, remove, *check_bucket, list_keys = read_commands("After losing a majority")
     operator.write_without_n3()
     operator.destroy("n1", "n2")
     operator.servers.start("n3", "n4")

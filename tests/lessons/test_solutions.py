@@ -7,9 +7,11 @@ from kvcore.lessons import number
 from tests.lessons.test_structure import NOTEBOOKS
 from tests.support import grading
 from tests.support.notebook import differences, join_outputs, run
-from tests.support.require import require_for
+from tests.support.require import mark_needs, require_for
 
-each_lesson = pytest.mark.parametrize("lesson", NOTEBOOKS, ids=lambda p: p.stem)
+each_lesson = pytest.mark.parametrize(
+    "lesson", [pytest.param(path, id=path.stem, marks=mark_needs(path)) for path in NOTEBOOKS]
+)
 
 
 @pytest.mark.slow

@@ -36,7 +36,7 @@ def test_services_are_loopback_only_and_unprivileged(name: str) -> None:
         assert not any("docker.sock" in volume for volume in service["volumes"])
 
 
-@pytest.mark.docker
+@pytest.mark.slow
 @pytest.mark.parametrize("name", COMPOSE)
 def test_docker_compose_accepts_file(name: str, tmp_path: Path) -> None:
     command = [*compose(), "-f", str(DOCKER / name), "config", "-q"]

@@ -38,7 +38,7 @@ def test_linked_files_are_copied(tmp_path):
         for cell in nbformat.read(lesson, as_version=4).cells:
             if cell.cell_type == "markdown":
                 links |= set(re.findall(r"\]\((?!https?:)([^)#]+)", cell.source))
-    assert {"glossary.ipynb", "examples/fleet/README.md"} <= links
+    assert "glossary.ipynb" in links
     assert [link for link in sorted(links) if not (tmp_path / link).exists()] == []
 
 

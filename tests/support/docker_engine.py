@@ -1,42 +1,28 @@
 """The Docker engine that tests use: the machine's own, or one that is started for them.
 
-If none answers, and the tests run as root on Linux with `dockerd` installed, `running` starts an
-engine with its data in a temporary directory. Elsewhere the tests skip; under
+If none answers, and the tests run as root on Linux with `dockerd` installed, `ensure_engine`
+starts one with its data in a temporary directory. Elsewhere the tests skip; under
 KVCORE_REQUIRE=docker they fail.
 """
 
 import os
 import shutil
-import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from kvcore.cluster.docker.engine import NoEngineError, connect
+from kvcore.cluster.docker.engine import is_reachable
 from tests.support.require import find, skip_or_fail
 from tests.support.wait import HANG_S, eventually
 
-
-def is_engine_available() -> bool:
-    address = os.environ.get("DOCKER_HOST", "unix:///var/run/docker.sock")
-    if address.startswith("unix://") and not _listens(address.removeprefix("unix://")):
-        return False  # docker-py would leak its socket and cause a ResourceWarning
-    try:
-        connect().close()
-    except NoEngineError:
-        return False
-    return True
+STARTED_ENGINES = ExitStack()  # closed when the test run ends
 
 
-def _listens(path: str) -> bool:
-    with socket.socket(socket.AF_UNIX) as connection:
-        try:
-            connection.connect(path)
-        except OSError:
-            return False
-        return True
+def ensure_engine() -> None:
+    """Start an engine for the rest of the test run, unless one answers."""
+    STARTED_ENGINES.enter_context(_run_engine())
 
 
 def compose() -> list[str]:
@@ -52,9 +38,9 @@ def compose() -> list[str]:
 
 
 @contextmanager
-def running() -> Iterator[None]:
+def _run_engine() -> Iterator[None]:
     """Ensure that an engine is reachable at DOCKER_HOST or the default socket."""
-    if is_engine_available():
+    if is_reachable():
         yield
         return
     daemon = shutil.which("dockerd", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
@@ -73,7 +59,7 @@ def running() -> Iterator[None]:
         previous_host = os.environ.get("DOCKER_HOST")
         os.environ["DOCKER_HOST"] = host
         try:
-            eventually(lambda: process.poll() is not None or is_engine_available())
+            eventually(lambda: process.poll() is not None or is_reachable())
             if process.poll() is not None:
                 log_tail = (root / "log").read_text(errors="replace")[-1500:]
                 skip_or_fail("docker", f"dockerd did not start: {log_tail}")

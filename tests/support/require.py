@@ -4,6 +4,7 @@ If `KVCORE_REQUIRE` (a comma list such as `go,browser`) names them, the test fai
 a CI run can't pass by skipping. A program that is too old counts as missing.
 """
 
+import json
 import os
 import re
 import shutil
@@ -31,7 +32,6 @@ PACKAGES = {"rocksdb": ("rocksdict",)}
 PYODIDE = ROOT / ".tools" / "node_modules" / "pyodide"  # a browser's Python; `make tools`
 # KVCORE_REQUIRE=go requires the compiler too
 PART_OF = {"compiler": "go", "pyodide": "node", "firefox": "browser"}
-LESSONS = {"16": "go"}  # lessons that start programs which a machine may lack
 
 # program -> the argument that prints its version, and the oldest version that works
 MIN_VERSIONS: dict[str, tuple[str, tuple[int, int]]] = {
@@ -105,15 +105,20 @@ def require(need: str) -> None:
     skip_or_fail(need, f"needs {need}: {', '.join(absent)} not found")
 
 
-def need_of(notebook: Path) -> str:
-    """Return a lesson's external requirement, or "" if it has none."""
-    return LESSONS.get(notebook.name[:2], "")
+def mark_needs(notebook: Path) -> list[pytest.MarkDecorator]:
+    """Return the marks of a test that runs a lesson with containers."""
+    return [pytest.mark.docker, pytest.mark.serial] if "needs-docker" in read_tags(notebook) else []
+
+
+def read_tags(notebook: Path) -> list[str]:
+    """Return a notebook's own tags, such as "needs-go"."""
+    return json.loads(notebook.read_bytes())["metadata"].get("tags", [])
 
 
 def require_for(notebook: Path) -> None:
-    """Call `require` for a lesson's external requirement, if any."""
-    if need := need_of(notebook):
-        require(need)
+    """Skip or fail the test if the lesson needs nats-server and it is missing."""
+    if "needs-go" in read_tags(notebook):
+        require("go")
 
 
 def skip_or_fail(need: str, reason: str) -> None:

@@ -17,7 +17,6 @@ from kvcore.viz import (
     cluster_overview,
     disk_layers,
     log_strip,
-    state_card,
     state_cards,
 )
 from kvcore.viz.counterexample import counterexample
@@ -25,7 +24,6 @@ from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import Run, at_most, fleet_view
 from kvcore.viz.watchviews import WatchView, watch_views
 from kvcourse.exercises.lesson01_put_get.bytes_view import bytes_view
-from kvcourse.exercises.lesson11_limits.flowchart import Decision, decision_flow
 from tests.support.histories import parse_history
 
 SVG = "{http://www.w3.org/2000/svg}"
@@ -34,13 +32,6 @@ LOG = [
     StripEntry(2, "b", "w"),
     StripEntry(3, "a", "x"),
     StripEntry(4, "b", operation="delete"),
-]
-
-FLOW = [
-    Decision(
-        "Is it larger than the limit for one message, headers and body?", "10054", rejects=True
-    ),
-    Decision("Is it one too many?", "the oldest goes"),
 ]
 
 
@@ -62,13 +53,13 @@ FLEET = {
 def all_pictures() -> dict[str, Picture]:
     return {
         "cluster_overview": cluster_overview(SERVERS, client_at="n2", title="the whole"),
-        "strip": log_strip(LOG, commit=3, title="bucket b"),
+        "strip": log_strip(LOG, marks={"ack floor": 3}, title="bucket b"),
         "long strip": log_strip([StripEntry(n, "abcdef"[n % 6], "v" * n) for n in range(1, 41)]),
         "empty strip": log_strip([]),
         "cards": state_cards(
             [ServerState("n1", "leader", timer=0.7), ServerState("n2", down=True)]
         ),
-        "card": state_card(ServerState("n1", "candidate", votes=2, unsynced=1)),
+        "card": state_cards([ServerState("n1", "candidate", votes=2, unsynced=1)]),
         "space-time": call_diagram(["A", "n1"], [TimelineCall("A", "n1", 0, 1, 2, 3, "get <5>")]),
         "disk": disk_layers(buffered=1, cached=0, stored=12_345),
         "bytes": bytes_view(b"hello\n", title="value <&>"),
@@ -85,8 +76,6 @@ def all_pictures() -> dict[str, Picture]:
         ),
         "no fleet": fleet_view({}, until=0, title="nobody"),
         "counterexample": counterexample(check_linearizability(parse_history(STALE))),
-        "flow": decision_flow(FLOW, end="stored", title="may <it> come in?", yes=[2]),
-        "flow, no case": decision_flow(FLOW, end="stored", title="may it?"),
     }
 
 
@@ -140,8 +129,8 @@ def test_ids_are_unique_and_output_is_deterministic():
     assert len(ids) == len(set(ids)) == 2 * len(PICTURES)
     code = (
         "from kvcore.viz import *\n"
-        "print(log_strip([StripEntry(1,'a','v'),StripEntry(2,'b','w')], commit=1).html())"
-        "\nprint(state_card(ServerState('n1')).html())"
+        "print(log_strip([StripEntry(1,'a','v'),StripEntry(2,'b','w')]).html())"
+        "\nprint(state_cards([ServerState('n1')]).html())"
     )
     runs = {
         subprocess.run(
@@ -159,12 +148,12 @@ def test_strip_marks_latest_and_removed_entries():
     strip = PICTURES["strip"]
     shown = texts(strip)
     assert {"● last of a", "● last of b", "delete marker", "history 1", "× removed"} <= set(shown)
-    assert "commit index 3" in shown
+    assert "ack floor 3" in shown
     assert strip.table.columns == ("revision", "key", "operation", "value", "state", "note")
     assert strip.table.rows[0] == ("1", "a", "put", "v", "removed", "history 1")
     assert strip.table.rows[3] == ("4", "b", "delete", "(no value)", "committed", "last of b")
     assert strip.alt == (
-        "bucket b: 4 entries, revisions 1 to 4, 1 of them removed, commit index 3. "
+        "bucket b: 4 entries, revisions 1 to 4, 1 of them removed, ack floor 3. "
         "The last entry of each key: a at 3, b at 4."
     )
 
@@ -201,7 +190,7 @@ def test_keys_have_distinct_dash_patterns():
 
 
 def test_down_server_is_dashed_and_labeled():
-    down = state_card(ServerState("n2", "leader", down=True))
+    down = state_cards([ServerState("n2", "leader", down=True)])
     assert "dashed" in down.svg
     assert 'class="big follower struck"' in down.svg
     assert any("down" in each for each in texts(down))
@@ -211,7 +200,7 @@ def test_down_server_is_dashed_and_labeled():
 
 def test_leader_has_symbol_and_label():
     assert any(
-        each.startswith("▲ leader") for each in texts(state_card(ServerState("n1", "leader")))
+        each.startswith("▲ leader") for each in texts(state_cards([ServerState("n1", "leader")]))
     )
 
 
@@ -230,7 +219,7 @@ def test_watch_view_classifies_entries():
     log = [StripEntry(at, key, f"{at}") for at, key in enumerate("aababaa", start=1)]
     picture = watch_views(log, [WatchView("one", "a", [2, None, 4, 4, 7])], title="one watcher")
     states = [row[-1] for row in picture.table.rows]
-    assert states == ["before", "first", "other key", "again", "other key", "skipped", "live"]
+    assert states == ["before", "initial", "other key", "again", "other key", "skipped", "live"]
     assert picture.alt.endswith("one received 2, None, 4, 4, 7 and skipped 1.")
 
 
@@ -272,16 +261,6 @@ def test_peak_unhealthy_count_requires_overlap():
     one, other = [Run(0, "1", "unhealthy"), Run(2, "1")], [Run(0, "1"), Run(2, "1", "unhealthy")]
     assert at_most({"a": one, "b": other}, 3)["unhealthy"] == 1
     assert at_most({"a": one, "b": one}, 3)["unhealthy"] == 2
-
-
-def test_decision_flow_ends_at_first_rejection():
-    refused = decision_flow(FLOW, end="stored", title="May it?", yes=[1, 2])
-    through = decision_flow(FLOW, end="stored", title="May it?", yes=[2])
-    assert [row[3] for row in refused.table.rows] == ["yes", "", ""]
-    assert [row[3] for row in through.table.rows] == ["no", "yes", "reached"]
-    assert refused.alt == "May it? Answered yes: 1 (10054). Result: rejected."
-    assert through.alt == "May it? Answered yes: 2 (the oldest goes). Result: stored."
-    assert decision_flow(FLOW, end="stored", title="May it?").table.columns[-1] == "if yes"
 
 
 def test_overview_shows_disk_of_crashed_server():

@@ -230,12 +230,6 @@ def test_vote_replies_are_labeled_yes_or_no():
     assert {"yes", "no"} <= {e.text for e in ET.fromstring(picture.svg).iter(f"{SVG}text")}
 
 
-def test_heartbeats_are_hidden_by_default(timeline):
-    everything = timeline_of(a_partition(), GROUP, servers=FIVE, since=0, heartbeats=True)
-    assert len(everything.messages) == len(timeline.messages) + 2
-    assert not everything.left_out
-
-
 def test_timeline_carries_over_state_from_before_start():
     part = timeline_of(a_partition(), GROUP, servers=FIVE, since=40 * MILLISECOND_NS)
     assert [(each.server, each.start, each.term) for each in part.leader_terms] == [

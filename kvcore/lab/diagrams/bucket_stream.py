@@ -30,6 +30,7 @@ async def stream(
     *,
     title: str = "",
     sizes: bool = False,
+    consumer: str = "",
     previous: Iterable[StripEntry] = (),
     reason: str = "",
 ) -> StreamPicture:
@@ -40,24 +41,34 @@ async def stream(
         bucket: The bucket's name.
         title: The heading; by default, the stream's name.
         sizes: Show the size of each value instead of its text.
+        consumer: Mark this durable consumer's ack floor and the last revision that it delivered.
         previous: An earlier result, which supplies the keys and values of removed messages.
         reason: The caption of removed messages, since a stream does not record why they are gone.
 
     Raises:
-        ValueError: There is no such bucket.
+        ValueError: There is no such bucket or consumer.
 
     Example:
         >>> await stream(cluster, "flags")
     """
     async with connect_briefly(cluster) as client:
         entries = await read_stream(client.jetstream(), bucket, sizes=sizes)
+        marks = await _fetch_position(client.jetstream(), bucket, consumer) if consumer else {}
     known = {entry.revision: entry for entry in previous}
     for position, entry in enumerate(entries):
         if entry.state == "removed":
             gone = known.get(entry.revision, entry)
             entries[position] = replace(gone, state="removed", reason=gone.reason or reason)
-    strip = log_strip(entries, title=title or f"Stream KV_{bucket}")
+    strip = log_strip(entries, marks=marks, title=title or f"Stream KV_{bucket}")
     return StreamPicture(strip.svg, strip.alt, strip.table, tuple(entries))
+
+
+async def _fetch_position(js: JetStreamContext, bucket: str, consumer: str) -> dict[str, int]:
+    try:
+        info = await js.consumer_info(f"KV_{bucket}", consumer)
+    except NotFoundError:
+        raise ValueError(f"The bucket {bucket!r} has no consumer {consumer!r}.") from None
+    return {"ack floor": info.ack_floor.stream_seq, "delivered": info.delivered.stream_seq}
 
 
 async def read_stream(

@@ -3,7 +3,7 @@
     run = run_next_seeds(MyRaft, 10)
     player(run)  # opens a failing run at its violation
 
-The runs are those of lesson 12. The score is saved with the learner's progress, and restarts from
+The runs are those of lesson 13. The score is saved with the learner's progress, and restarts from
 seed 1 when the class changes.
 """
 
@@ -22,7 +22,7 @@ from kvcore.lab.checks.feedback import clip, print_message
 from kvcore.lab.checks.stubs import is_stub
 from kvcore.raft.custom import MakeConsensus
 from kvcore.verify.fault_run import FaultRunResult, fault_run, shrink
-from kvcourse.exercises.lesson12_testing.fault_runs import SHORT_RUN
+from kvcourse.exercises.lesson13_testing.fault_runs import SHORT_RUN
 
 LESSON = "b5"
 

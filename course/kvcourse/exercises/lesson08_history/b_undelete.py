@@ -1,0 +1,474 @@
+"""Exercise 08b: restore a deleted value, or report why that is impossible.
+
+The check prepares keys in every state from the lesson: live, deleted, trimmed to tombstones,
+purged, expired, compacted and never written. After each call, it verifies that the stream gained
+exactly one put if the value was recoverable, and no message otherwise.
+"""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from random import Random
+from typing import Any
+
+from nats.js.client import JetStreamContext
+from nats.js.errors import KeyNotFoundError, NoKeysError, NotFoundError
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.check_diagrams import build_strip_entry, defer_strip
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.structs import FrozenStruct
+
+REASONS = ("alive", "purged", "expired", "trimmed", "no trace")
+DEPTHS = (4, 3)
+TTL_SECONDS = 3600  # For both the expiring value and its limit marker.
+
+
+class UndeleteCase(FrozenStruct):
+    """A key, its operations, and the expected result: a restored value or a reason."""
+
+    key: str
+    operations: tuple[str, ...]
+    expected: bytes | str
+
+
+def _build_cases(rng: Random, depth: int) -> list[UndeleteCase]:
+    old, new = (b"%d" % number for number in rng.sample(range(10, 99), 2))
+    first, second = f"put {old.decode()}", f"put {new.decode()}"
+    return [
+        UndeleteCase("deleted", (first, second, "delete"), new),
+        UndeleteCase("deleted.twice", (first, "delete", "delete"), old),
+        UndeleteCase("deleted.empty", (first, "put ", "delete"), b""),
+        UndeleteCase("alive", (first, second), "alive"),
+        UndeleteCase("alive.empty", (first, "put "), "alive"),
+        UndeleteCase("alive.again", (first, "delete", second), "alive"),
+        UndeleteCase("purged", (first, second, "purge"), "purged"),
+        UndeleteCase("purged.deleted", (first, "purge", "delete"), "purged"),
+        UndeleteCase("purged.before", ("put 1", "purge", second, "delete"), new),
+        UndeleteCase("expired", ("expire",), "expired"),
+        UndeleteCase("expired.deleted", ("expire", "delete"), "expired"),
+        UndeleteCase("trimmed", (first, *["delete"] * depth), "trimmed"),
+        UndeleteCase("never", (), "no trace"),
+        UndeleteCase("compacted", (first, "compact"), "no trace"),
+    ]
+
+
+@exercise(
+    "08b",
+    names=("undelete",),
+    seeds=2,
+    hints=(
+        "Scan the key's messages from newest to oldest. Which is the first that is not a delete tombstone?",
+        "If it is a put, restore it, unless it is the newest message and the key is alive. If it is a purge tombstone or a limit marker, the value is gone. kv.history reports both as PURGE, but their headers differ.",
+        "Read kv.history(key); NoKeysError means 'no trace'. If the newest entry has no operation, return 'alive'. Scan reversed(entries), skipping DEL. For a put, put its value again. For a PURGE, read the headers with js.get_msg('KV_limits', revision): Nats-Marker-Reason means 'expired'.",
+    ),
+    wrong={
+        "assumes_delete_erases": "This key still has a recoverable value. Print its kv.history: what precedes the delete tombstones?",
+        "overlooks_live_value": "This key has a value, so there is nothing to undo. What is its newest message?",
+        "restores_old_value": "You restored an older value. Which value was the latest before the delete?",
+        "restores_tombstone": "You restored a tombstone's empty value. Which attribute distinguishes a tombstone from an empty put?",
+        "treats_empty_as_deleted": "An empty value is still a value. Which attribute marks an entry as a tombstone?",
+        "assumes_adjacent_revision": "The key's last message is a tombstone, and the previous revision may belong to another key. Which method returns all messages for this key?",
+        "treats_expiry_as_purge": "kv.history reports PURGE, but no client purged this key. Fetch the raw message with js.get_msg and print its headers.",
+        "overlooks_purge": "The scan reaches a purge tombstone. What happened to the messages before it?",
+        "overlooks_trimmed_history": "Only delete tombstones remain for this key. What removed the put before them?",
+        "mishandles_missing_key": "kv.history raises NoKeysError for a key with no messages. Which reason describes that case?",
+        "value_not_written": "The stream has no new message for this key. Did you write the value back?",
+        "returns_wrong_revision": "The value was restored. Return the revision of the put that restored it.",
+        "needless_write": "There was nothing to restore, but you wrote to the stream. Check the history before you write.",
+        "wrong_return_type": "undelete must return a revision or one of the five reasons in the docstring.",
+    },
+    compare="One solution scans kv.history and fetches headers only when needed, as a client library would. The other reads raw messages by sequence number, so it works without a key-value API. With concurrent writers, both would need a compare-and-set on the tombstone's revision (lesson 03).",
+)
+def check(undelete: Any, seeds: Iterable[int]) -> Verdict:
+    """Run every undelete case in a new bucket for each seed."""
+    count = 0
+    for seed in seeds:
+        verdict = in_simulation(_check_bucket, undelete, seed=seed)
+        if isinstance(verdict, Verdict):
+            return verdict
+        count += verdict
+    return passed(f"{count} keys: every recoverable value was restored, and nothing else changed")
+
+
+async def _check_bucket(cluster: BaseCluster, undelete: Any, seed: int) -> Verdict | int:
+    rng = Random(seed)
+    depth = DEPTHS[(seed - 1) % len(DEPTHS)]
+    cases = _build_cases(rng, depth)
+    js = (await cluster.connect()).jetstream()
+    kv = await _populate_bucket(js, rng.sample(cases, len(cases)), depth)
+    for case in cases:
+        verdict = await _check_case(js, kv, undelete, case, seed)
+        if verdict is not None:
+            return verdict
+    return len(cases)
+
+
+async def _populate_bucket(js: JetStreamContext, cases: list[UndeleteCase], depth: int) -> KeyValue:
+    """Create the bucket and apply the cases' operations, interleaved across keys."""
+    kv = await js.create_key_value(bucket="limits", history=depth, limit_marker_ttl=TTL_SECONDS)
+    for case in cases:
+        if case.operations[:1] == ("expire",):
+            await kv.create(case.key, b"7", msg_ttl=TTL_SECONDS)
+    await asyncio.sleep(TTL_SECONDS + 60)
+    for step in range(max(len(case.operations) for case in cases)):
+        for case in cases:
+            if step < len(case.operations):
+                await _apply_operation(js, kv, case.key, case.operations[step])
+    return kv
+
+
+async def _apply_operation(js: JetStreamContext, kv: KeyValue, key: str, step: str) -> None:
+    if step.startswith("put "):
+        await kv.put(key, step[4:].encode())
+    elif step == "delete":
+        await kv.delete(key)
+    elif step == "purge":
+        await kv.purge(key)
+    elif step == "compact":
+        await kv.delete(key)
+        await js.purge_stream("KV_limits", subject=f"$KV.limits.{key}")
+
+
+class UndeleteEffect(FrozenStruct):
+    """The return value of `undelete` and its effect on the stream."""
+
+    result: object
+    write_count: int
+    last_revision: int
+    new_value: bytes | None
+
+
+async def _check_case(
+    js: JetStreamContext, kv: KeyValue, undelete: Any, case: UndeleteCase, seed: int
+) -> Verdict | None:
+    history = await _list_retained(kv, case.key)
+    before = (await js.stream_info("KV_limits")).state.last_seq
+    try:
+        result = await call_answer(undelete, js, kv, case.key)
+    except (NoKeysError, KeyNotFoundError) as error:
+        result = error
+    after = (await js.stream_info("KV_limits")).state.last_seq
+    new_value = await _get_value(kv, case.key) if after > before else None
+    mistake = _diagnose(UndeleteEffect(result, after - before, after, new_value), case)
+    if mistake is None:
+        return None
+    observed, hint = mistake
+    required = "one put that restores the value, and its revision"
+    if isinstance(case.expected, str):
+        required = f"{case.expected!r}, without writing"
+    entries = [build_strip_entry(e.revision, e.key, e.value, e.operation) for e in history]
+    messages = [f"  #{e.revision:<3} {e.operation or 'PUT':<6} {e.value!r}" for e in history]
+    trace = [
+        f"key {case.key!r}: {', '.join(case.operations) or 'never written'}; retained:",
+        *(messages or ["  nothing"]),
+    ]
+    return not_yet(
+        f"undelete(js, kv, {case.key!r}) {observed}",
+        required,
+        seed=seed,
+        hint=hint,
+        trace=trace,
+        diagram=defer_strip(entries, f"The history of {case.key!r} before your call"),
+    )
+
+
+async def _list_retained(kv: KeyValue, key: str) -> list[KeyValue.Entry]:
+    try:
+        return list(await kv.history(key))
+    except NoKeysError:
+        return []
+
+
+async def _get_value(kv: KeyValue, key: str) -> bytes | None:
+    try:
+        return (await kv.get(key)).value or b""
+    except KeyNotFoundError:
+        return None
+
+
+def _diagnose(effect: UndeleteEffect, case: UndeleteCase) -> tuple[str, str] | None:
+    """Return a description of the mistake and its hint key, or None if there is none."""
+    result = effect.result
+    if isinstance(result, Exception):
+        return (
+            f"raised {type(result).__name__}",
+            "mishandles_missing_key"
+            if case.expected == "no trace"
+            else "assumes_adjacent_revision",
+        )
+    if effect.write_count and isinstance(case.expected, str):
+        return f"wrote a message and returned {short_repr(result)}", _diagnose_needless_write(
+            case, effect.new_value
+        )
+    if isinstance(result, str) and result not in REASONS:
+        return f"returned {short_repr(result)}", "wrong_return_type"
+    if isinstance(case.expected, str):
+        return (
+            None
+            if result == case.expected
+            else (f"returned {short_repr(result)}", _diagnose_wrong_reason(result, case))
+        )
+    if not effect.write_count:
+        return f"returned {short_repr(result)}", "assumes_delete_erases" if isinstance(
+            result, str
+        ) else "value_not_written"
+    if effect.new_value != case.expected or effect.write_count > 1:
+        return f"put {short_repr(effect.new_value)}", _diagnose_wrong_value(effect.new_value, case)
+    if type(result) is not int or result != effect.last_revision:
+        return f"restored the value and returned {short_repr(result)}", "returns_wrong_revision"
+    return None
+
+
+_HINT_BY_REASON: Mapping[str, str] = {
+    "alive": "overlooks_live_value", "purged": "overlooks_purge", "expired": "treats_expiry_as_purge", "trimmed": "overlooks_trimmed_history",
+    "no trace": "mishandles_missing_key",
+}  # fmt: skip
+
+
+def _diagnose_wrong_reason(result: object, case: UndeleteCase) -> str:
+    """Return the hint key for a wrong return value when there was nothing to restore."""
+    if not isinstance(result, str):
+        return "wrong_return_type"
+    if case.expected == "alive" and case.key == "alive.empty":
+        return "treats_empty_as_deleted"
+    return _HINT_BY_REASON[str(case.expected)]
+
+
+def _diagnose_needless_write(case: UndeleteCase, new_value: bytes | None) -> str:
+    """Return the hint key for a write made when there was nothing to restore."""
+    if case.expected == "alive":
+        return "treats_empty_as_deleted" if case.key == "alive.empty" else "overlooks_live_value"
+    return "restores_tombstone" if new_value == b"" else "needless_write"
+
+
+def _diagnose_wrong_value(new_value: bytes | None, case: UndeleteCase) -> str:
+    if new_value == b"":
+        return "restores_tombstone"
+    if case.expected == b"":
+        return "treats_empty_as_deleted"
+    return "restores_old_value" if new_value is not None else "value_not_written"
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+async def undelete_through_history(js, kv, key):
+    """Scan kv.history backward, skipping delete tombstones."""
+    try:
+        entries = await kv.history(key)
+    except NoKeysError:
+        return "no trace"
+    if entries[-1].operation is None:
+        return "alive"
+    for entry in reversed(entries):
+        if entry.operation is None:
+            return await kv.put(key, entry.value)
+        if entry.operation == "PURGE":
+            message = await js.get_msg("KV_limits", entry.revision)
+            return "expired" if "Nats-Marker-Reason" in message.headers else "purged"
+    return "trimmed"
+
+
+async def _scan_backward(js, subject):
+    """Yield the subject's messages, newest first."""
+    state = (await js.stream_info("KV_limits")).state
+    for number in range(state.last_seq, state.first_seq - 1, -1):
+        try:
+            message = await js.get_msg("KV_limits", number)
+        except NotFoundError:
+            continue
+        if message.subject == subject:
+            yield message
+
+
+@solution
+async def undelete_through_the_stream(js, kv, key):
+    """Read raw messages by sequence number and classify them by their headers."""
+    reason = "no trace"
+    async for message in _scan_backward(js, f"$KV.limits.{key}"):
+        headers = message.headers or {}
+        if "Nats-Marker-Reason" in headers:
+            return "expired"
+        operation = headers.get("KV-Operation")
+        if operation == "PURGE":
+            return "purged"
+        if operation is None:
+            if reason == "no trace":
+                return "alive"
+            return (await js.publish(message.subject, message.data or b"")).seq
+        reason = "trimmed"
+    return reason
+
+
+# Wrong answers, which test the check.
+
+
+async def _read_history(kv, key):
+    try:
+        return await kv.history(key)
+    except NoKeysError:
+        return []
+
+
+async def _is_expired(js, entry):
+    message = await js.get_msg("KV_limits", entry.revision)
+    return "Nats-Marker-Reason" in message.headers
+
+
+async def _find_restorable(js, kv, key):
+    """Return the entry to restore, or the reason why there is none."""
+    entries = await _read_history(kv, key)
+    if not entries:
+        return "no trace"
+    if entries[-1].operation is None:
+        return "alive"
+    for entry in reversed(entries):
+        if entry.operation is None:
+            return entry
+        if entry.operation == "PURGE":
+            return "expired" if await _is_expired(js, entry) else "purged"
+    return "trimmed"
+
+
+async def _restore(kv, key, target):
+    return target if isinstance(target, str) else await kv.put(key, target.value)
+
+
+@wrong_answer(hint="assumes_delete_erases")
+async def undelete_assumes_delete_erases_history(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    return target if isinstance(target, str) else "no trace"
+
+
+@wrong_answer(hint="overlooks_live_value")
+async def undelete_rewrites_live_value(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if target == "alive":
+        return await kv.put(key, (await kv.get(key)).value or b"")
+    return await _restore(kv, key, target)
+
+
+@wrong_answer(hint="restores_old_value")
+async def undelete_restores_oldest_value(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if isinstance(target, str):
+        return target
+    return await kv.put(key, (await kv.history(key))[0].value)
+
+
+@wrong_answer(hint="restores_tombstone")
+async def undelete_restores_tombstone(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if isinstance(target, str):
+        return target
+    return await kv.put(key, (await kv.history(key))[-2].value)
+
+
+@wrong_answer(hint="treats_empty_as_deleted")
+async def undelete_empty_is_a_tombstone(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if isinstance(target, str):
+        return target
+    values = [entry.value for entry in await kv.history(key) if entry.value]
+    return await kv.put(key, values[-1]) if values else "trimmed"
+
+
+@wrong_answer(hint="treats_empty_as_deleted")
+async def undelete_treats_empty_value_as_deleted(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if target == "alive" and not (await kv.get(key)).value:
+        return "trimmed"
+    return await _restore(kv, key, target)
+
+
+@wrong_answer(hint="assumes_adjacent_revision")
+async def undelete_assumes_adjacent_revision(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if isinstance(target, str):
+        return target
+    tombstone = (await kv.history(key))[-1].revision
+    return await kv.put(key, (await kv.get(key, revision=tombstone - 1)).value)
+
+
+@wrong_answer(hint="treats_expiry_as_purge")
+async def undelete_reports_expired_as_purged(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    return "purged" if target == "expired" else await _restore(kv, key, target)
+
+
+@wrong_answer(hint="treats_expiry_as_purge")
+async def undelete_trusts_get(js, kv, key):
+    try:
+        await kv.get(key)
+    except KeyNotFoundError:
+        return await _restore(kv, key, await _find_restorable(js, kv, key))
+    return "alive"
+
+
+@wrong_answer(hint="assumes_delete_erases")
+async def undelete_gives_up_on_any_purge(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if "PURGE" in [entry.operation for entry in await _read_history(kv, key)] and target != "alive":
+        return target if isinstance(target, str) else "purged"
+    return await _restore(kv, key, target)
+
+
+@wrong_answer(hint="overlooks_purge")
+async def undelete_reports_purged_as_trimmed(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    return "trimmed" if target == "purged" else await _restore(kv, key, target)
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def undelete_treats_trimmed_as_missing(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    return "no trace" if target == "trimmed" else await _restore(kv, key, target)
+
+
+@wrong_answer(hint="mishandles_missing_key")
+async def undelete_raises_for_missing_key(js, kv, key):
+    await kv.history(key)
+    return await _restore(kv, key, await _find_restorable(js, kv, key))
+
+
+@wrong_answer(hint="value_not_written")
+async def undelete_never_writes(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    return target if isinstance(target, str) else target.revision
+
+
+@wrong_answer(hint="returns_wrong_revision")
+async def undelete_returns_old_revision(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if isinstance(target, str):
+        return target
+    await kv.put(key, target.value)
+    return target.revision
+
+
+@wrong_answer(hint="returns_wrong_revision")
+async def undelete_returns_true(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if isinstance(target, str):
+        return target
+    await kv.put(key, target.value)
+    return True
+
+
+@wrong_answer(hint="needless_write")
+async def undelete_purges_trimmed_key(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if target == "trimmed":
+        await kv.purge(key)
+    return await _restore(kv, key, target)
+
+
+@wrong_answer(hint="wrong_return_type")
+async def undelete_invalid_reason(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    return "gone" if target == "purged" else await _restore(kv, key, target)

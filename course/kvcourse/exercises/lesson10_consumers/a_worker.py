@@ -1,0 +1,403 @@
+"""Exercise 10a: a worker that credits each payment exactly once.
+
+Payments arrive in rounds, and the accounts are audited after each, which keeps traces short. The
+seed chooses the writes that get a fault. The last round follows a crash of the consumer's leader.
+"""
+
+import asyncio
+import inspect
+import json
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from random import Random
+from typing import Any
+
+import nats
+from nats.aio.client import Client
+from nats.errors import Error
+from nats.js.api import ConsumerConfig
+from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError
+
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.testing import ApplicationProcess, Scenario, find_failure, simulate
+
+ACCOUNTS = ("ann", "bo")
+ACK_WAIT_SECONDS = 2
+ROUNDS_COUNT = 6
+PAUSE_SECONDS = 3  # long enough for the other worker to handle the same message
+FAULT_WEIGHTS = {"": 13, "kill": 2, "store, kill": 2, "pause": 3, "timeout": 1, "store, timeout": 1}
+RECOVERY_SECONDS = 90
+_MAX_DELIVERIES = 60  # per round
+_TRACE_LINES = 60
+_ROUND_MARK = "sends new payments"
+_EXACT_BALANCES = "each balance is the sum of its account's payments"
+
+
+class PaymentError(AssertionError):
+    """A violated requirement. The arguments are what was observed and required, and a hint key."""
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+@exercise(
+    "10a",
+    names=("run_worker",),
+    seeds=3,
+    hints=(
+        "Your worker can be killed after any request. When the message comes back, how can the next worker tell whether it was credited?",
+        "Only a single write is atomic. Keep the IDs of the credited messages in the same value as the balance, and write it with compare-and-set. Ack afterward, also for a duplicate.",
+        'Loop forever, catching Error. Fetch one message with a timeout, and get its account. If the stream sequence is not in account.get("seen", []), add the amount and the sequence, and kv.update with last=entry.revision. Then ack.',
+    ),
+    wrong={
+        "credited_twice": "A payment was credited, but delivered again because its ack didn't arrive in time. What can the second worker read that tells it so, whenever the first one stopped? After a conflict or a timeout, do you check again?",
+        "payment_lost": "A payment was acked but never credited. Can your worker stop between marking or acking it and crediting it? Does it ack after a failed write? Could it mistake a late redelivery, or an equal payment, for a duplicate?",
+        "lost_update": "One write to the account undid another. Two workers can read the same balance. Which method writes only if the key hasn't changed since?",
+        "never_acks": "The server still waits for acks. Does every path through your handler end with one, including the path for a duplicate?",
+        "writes_fail": "Messages keep coming back, and none of your writes succeeds. Is an `except` hiding the error? Which revision does your update expect?",
+        "stops_fetching": "Your workers no longer ask for messages. What happens to a fetch without a timeout, or with a very long one, during a failover, and does your loop continue after an idle period?",
+        "invalid_value": 'The value must remain JSON in bytes, with the field "balance". Did you store json.dumps(account).encode()?',
+    },
+    compare="One solution keeps every ID in the account, which grows forever. The other keeps only the last ID there, and moves it to a key of its own before the next credit.",
+)
+def check(run_worker: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
+    """Run the workers under each seed's faults, and compare the balances with the payments."""
+
+    @simulate(shrink_runs=0)
+    async def test(sim: Scenario) -> None:
+        workers = Workers(sim, run_worker)
+        bank = Bank(sim, workers)
+        await bank.open()
+        sim.spawn(workers.run_process, count=2)
+        nemesis = asyncio.create_task(workers.run_nemesis())
+        for _ in range(ROUNDS_COUNT):
+            await bank.run_round()
+        await bank.crash_consumer_leader()
+        await bank.run_round()
+        nemesis.cancel()
+
+    count = 0
+    for seed in seeds:
+        count += 1
+        if failure := find_failure(test, [seed]):
+            if not isinstance(failure.error, PaymentError):
+                raise failure.error  # the sandbox reports it with the learner's line
+            observed, required, hint = failure.error.args
+            lines = [str(entry) for entry in failure.timeline]
+            start = max(i for i, line in enumerate(lines) if _ROUND_MARK in line)
+            trace = lines[start:-1][:_TRACE_LINES]
+            return not_yet(observed, required, seed=seed, hint=hint, trace=trace)
+    return passed(f"{count} run{'s' * (count != 1)} with kills, pauses, timeouts and a failover")
+
+
+class Workers:
+    """The processes that run the learner's worker."""
+
+    def __init__(self, sim: Scenario, run_worker: Callable[..., Any]) -> None:
+        self.write_count = 0
+        self.last_error = ""
+        self._sim = sim
+        self._run_worker = run_worker
+        self._rng = Random(f"{sim.seed}/faults")
+        self._faults: asyncio.Queue[tuple[ApplicationProcess, str]] = asyncio.Queue()
+
+    async def run_process(self) -> None:
+        """Restart the worker after a NATS error. A crash loop would fail the simulated test."""
+        while True:
+            try:
+                async with await nats.connect(error_cb=_ignore_error) as nc:
+                    return await self._call_worker(nc)
+            except (Error, TimeoutError) as error:
+                self._sim.log(f"raised {type(error).__name__}, and restarts in a second")
+                await asyncio.sleep(1)
+
+    async def run_nemesis(self) -> None:
+        """Kill or pause each process that has stopped at a write. It can't do that to itself."""
+        while True:
+            process, fault = await self._faults.get()
+            if process.status == "up" and fault == "kill":
+                process.kill()
+                process.restart()
+            elif process.status == "up":
+                process.pause()
+                asyncio.get_running_loop().call_later(PAUSE_SECONDS, process.resume)
+
+    async def _call_worker(self, nc: Client) -> None:
+        js = nc.jetstream(timeout=1)
+        kv = await js.key_value("accounts")
+        subscription = await js.pull_subscribe_bind("billing", stream="PAYMENTS")
+        subscription.fetch = partial(self._fetch, subscription.fetch)
+        js.publish = partial(self._write, js.publish)  # which every write of `kv` calls
+        nc.publish = partial(self._publish, nc.publish)  # which acks call
+        if inspect.isawaitable(call := self._run_worker(subscription, kv)):
+            await call
+
+    async def _fetch(self, fetch: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        messages = await fetch(*args, **options)
+        for message in messages:
+            number, delivery = message.metadata.sequence.stream, message.metadata.num_delivered
+            self._sim.log(f"receives #{number} {message.data.decode()}, delivery {delivery}")
+        return messages
+
+    async def _publish(
+        self, publish: Callable[..., Any], subject: str, *args: Any, **options: Any
+    ) -> None:
+        if subject.startswith("$JS.ACK.") and not any(args):  # `nak` and `term` have a payload
+            self._sim.log(f"acks #{subject.split('.')[5]}")
+        await publish(subject, *args, **options)
+
+    async def _write(
+        self, publish: Callable[..., Any], subject: str, value: bytes = b"", **options: Any
+    ) -> Any:
+        write = f"{subject.removeprefix('$KV.accounts.')} = {short_repr(value, 70)}"
+        [fault] = self._rng.choices(list(FAULT_WEIGHTS), list(FAULT_WEIGHTS.values()))
+        await self._inject(fault, f"before it writes {write}")
+        try:
+            ack = await publish(subject, value, **options)
+        except APIError as error:
+            self.last_error = error.description or ""
+            self._sim.log(f"can't write {write}: {self.last_error}")
+            raise
+        self.write_count += 1
+        self._sim.log(f"writes {write}")
+        await self._inject(fault.partition("store, ")[2], "although the write is stored")
+        return ack
+
+    async def _inject(self, fault: str, when: str) -> None:
+        if fault == "timeout":
+            self._sim.log(f"gets a timeout {when}")
+            raise nats.errors.TimeoutError
+        if fault in ("kill", "pause") and (process := self._sim.current_process):
+            self._faults.put_nowait((process, fault))
+            await asyncio.sleep(0.001)
+
+
+async def _ignore_error(_error: Exception) -> None:
+    pass
+
+
+class Bank:
+    """The client that sends the payments and audits the accounts."""
+
+    def __init__(self, sim: Scenario, workers: Workers) -> None:
+        self._sim = sim
+        self._workers = workers
+        self._rng = Random(sim.seed)
+        self._totals = dict.fromkeys(ACCOUNTS, 0)
+
+    async def open(self) -> None:
+        """Create the accounts, the stream of payments and its consumer."""
+        self._js = js = (await self._sim.connect(error_cb=_ignore_error)).jetstream(timeout=30)
+        self._kv = await js.create_key_value(bucket="accounts", replicas=3)
+        for name in ACCOUNTS:
+            await self._kv.put(name, b'{"balance": 0}')
+        await js.add_stream(name="PAYMENTS", subjects=["payments"], num_replicas=3)
+        config = ConsumerConfig(durable_name="billing", ack_wait=ACK_WAIT_SECONDS)
+        await js.add_consumer("PAYMENTS", config)
+
+    async def run_round(self) -> None:
+        """Send four payments, which often are equal, and raise PaymentError unless all is well."""
+        self._sim.log(f"{_ROUND_MARK}; the balances so far: {dict(self._totals)}")
+        for _ in range(4):
+            name, amount = self._rng.choice(ACCOUNTS), self._rng.choice((7, 30))
+            self._totals[name] += amount
+            await self._js.publish(
+                "payments", json.dumps({"account": name, "amount": amount}).encode()
+            )
+        await self._wait_for_acks()
+        await asyncio.sleep(PAUSE_SECONDS + 0.5)  # a paused worker may still write
+        for name in ACCOUNTS:
+            await self._audit_account(name)
+
+    async def crash_consumer_leader(self) -> None:
+        """Crash and restart the consumer's leader, and wait for the elections."""
+        leader = (await self._js.consumer_info("PAYMENTS", "billing")).cluster.leader
+        await self._sim.cluster.crash(leader)
+        await self._sim.cluster.restart(leader)
+        await asyncio.sleep(20)
+
+    async def _wait_for_acks(self) -> None:
+        began, info = self._sim.time(), await self._js.consumer_info("PAYMENTS", "billing")
+        most_deliveries = info.delivered.consumer_seq + _MAX_DELIVERIES
+        while count := info.num_pending + info.num_ack_pending:
+            waited = self._sim.time() - began
+            is_redelivering = info.delivered.consumer_seq > most_deliveries
+            if waited > RECOVERY_SECONDS or is_redelivering:
+                observed = f"after {waited:.0f} s, {count} of 4 payments are not acked"
+                hint = "never_acks" if is_redelivering or not info.num_pending else "stops_fetching"
+                if self._workers.last_error and not self._workers.write_count:
+                    observed += f", and every write has failed: {self._workers.last_error}"
+                    hint = "writes_fail"
+                raise PaymentError(observed, "every payment is acked", hint)
+            await asyncio.sleep(1)
+            info = await self._js.consumer_info("PAYMENTS", "billing")
+
+    async def _audit_account(self, name: str) -> None:
+        balance, total = _parse_balance(name, (await self._kv.get(name)).value), self._totals[name]
+        if balance == total:
+            return
+        hint = "credited_twice" if balance > total else "payment_lost"
+        if balance < total and self._has_put(name):
+            hint = "lost_update"
+        observed = f"{name}'s payments total {total}, but the balance is {balance}"
+        raise PaymentError(observed, _EXACT_BALANCES, hint)
+
+    def _has_put(self, name: str) -> bool:
+        """Return whether a worker has written an account without compare-and-set."""
+        operations = self._sim.history("accounts").operations
+        return sum(op.kind == "put" and op.key == name for op in operations) > 1
+
+
+def _parse_balance(name: str, value: bytes | None) -> float:
+    with suppress(ValueError, KeyError, TypeError):
+        balance: float = json.loads(value or b"")["balance"] + 0  # rejects a string
+        return balance
+    required = 'JSON with a number as its "balance"'
+    raise PaymentError(f"{name} has the value {short_repr(value)}", required, "invalid_value")
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+async def work_with_seen_ids(subscription, kv):
+    """Store the credited IDs with the balance."""
+    while True:
+        try:
+            [message] = await subscription.fetch(1, timeout=5)
+            payment, number = json.loads(message.data), message.metadata.sequence.stream
+            entry = await kv.get(payment["account"])
+            account = json.loads(entry.value)
+            if number not in account.setdefault("seen", []):
+                account["balance"] += payment["amount"]
+                account["seen"].append(number)
+                await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
+            await message.ack()
+        except (Error, TimeoutError):  # without an ack, the message comes back
+            await asyncio.sleep(0.2)
+
+
+async def credit_once(kv, payment, number):
+    entry = await kv.get(payment["account"])
+    account = json.loads(entry.value)
+    if "last" in account:  # archive the previous ID before this write replaces it
+        await kv.put(f"done.{account['last']}", b"")
+    with suppress(KeyNotFoundError):
+        return await kv.get(f"done.{number}")
+    account = {"balance": account["balance"] + payment["amount"], "last": number}
+    return await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
+
+
+@solution
+async def work_with_archive(subscription, kv):
+    """Keep the last ID in the account, and the earlier ones in their own keys."""
+    while True:
+        try:
+            for message in await subscription.fetch(5, timeout=5):
+                await credit_once(kv, json.loads(message.data), message.metadata.sequence.stream)
+                await message.ack()
+        except (Error, TimeoutError):
+            await asyncio.sleep(0.2)
+
+
+# Wrong answers, which test the check.
+
+
+async def add_amount(kv, message, is_duplicate=lambda account: False, **fields):
+    """Credit a payment with compare-and-set, and retry after a conflict."""
+    payment = json.loads(message.data)
+    while True:
+        entry = await kv.get(payment["account"])
+        account = json.loads(entry.value)
+        if is_duplicate(account):
+            return
+        account |= {"balance": account["balance"] + payment["amount"], **fields}
+        with suppress(KeyWrongLastSequenceError):
+            await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
+            return
+
+
+async def add_amount_once(kv, message):
+    field = f"seen {message.metadata.sequence.stream}"
+    await add_amount(kv, message, lambda account: field in account, **{field: True})
+
+
+async def fetch_forever(subscription, timeout=5):
+    while True:
+        for message in await subscription.fetch(1, timeout=timeout):
+            yield message
+
+
+@wrong_answer(hint="credited_twice")
+async def work_with_marker_afterward(subscription, kv):
+    async for message in fetch_forever(subscription):
+        key = f"done.{message.metadata.sequence.stream}"
+        try:
+            await kv.get(key)
+        except KeyNotFoundError:
+            await add_amount(kv, message)
+            await kv.put(key, b"")
+        await message.ack()
+
+
+@wrong_answer(hint="credited_twice")
+async def work_without_second_check(subscription, kv):
+    async for message in fetch_forever(subscription):
+        field = f"seen {message.metadata.sequence.stream}"
+        if field not in json.loads((await kv.get(json.loads(message.data)["account"])).value):
+            await add_amount(kv, message, **{field: True})
+        await message.ack()
+
+
+@wrong_answer(hint="writes_fail")
+async def work_without_revision(subscription, kv):
+    async for message in fetch_forever(subscription):
+        await kv.update(json.loads(message.data)["account"], b"{}")
+
+
+@wrong_answer(hint="payment_lost")
+async def work_with_marker_first(subscription, kv):
+    async for message in fetch_forever(subscription):
+        with suppress(KeyWrongLastSequenceError):
+            await kv.create(f"done.{message.metadata.sequence.stream}", b"")
+            await add_amount(kv, message)
+        await message.ack()
+
+
+@wrong_answer(hint="payment_lost")
+async def work_with_highest_id(subscription, kv):
+    async for message in fetch_forever(subscription):
+        number = message.metadata.sequence.stream
+        await add_amount(kv, message, lambda account, n=number: account.get("n", 0) >= n, n=number)
+        await message.ack()
+
+
+@wrong_answer(hint="lost_update")
+async def work_with_put(subscription, kv):
+    kv.update = lambda key, value, last: kv.put(key, value)
+    async for message in fetch_forever(subscription):
+        await add_amount_once(kv, message)
+        await message.ack()
+
+
+@wrong_answer(hint="never_acks")
+async def work_without_ack(subscription, kv):
+    async for message in fetch_forever(subscription):
+        await add_amount_once(kv, message)
+
+
+@wrong_answer(hint="stops_fetching")
+async def work_without_timeout(subscription, kv):
+    async for message in fetch_forever(subscription, timeout=None):
+        await add_amount_once(kv, message)
+        await message.ack()
+
+
+@wrong_answer(hint="invalid_value")
+async def work_with_repr(subscription, kv):
+    async for message in fetch_forever(subscription):
+        await kv.put(json.loads(message.data)["account"], str({"balance": 0}).encode())
+        await message.ack()

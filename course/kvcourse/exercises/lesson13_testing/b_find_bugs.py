@@ -1,0 +1,182 @@
+"""Exercise 13b: find the buggy builds, and give a reproduction for each.
+
+The check repeats each reported run on the build and on unmodified kvcore. A report counts if
+only the build fails.
+"""
+
+from collections.abc import Iterable, Mapping
+
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.sim.faults.nemesis import Fault
+from kvcourse.exercises.lesson13_testing.builds import BUILD_NAMES, find_build, get_change
+from kvcourse.exercises.lesson13_testing.fault_runs import (
+    format_faults,
+    is_valid_fault_text,
+    run_with_faults,
+)
+
+CORRECT = "correct"
+_FORMAT = 'a seed and faults, such as (3, "crash, pause"), or "correct"'
+_FALSE_REPORT_POINTS = -2
+
+
+@exercise(
+    "13b",
+    names=("report",),
+    seeds=1,
+    hints=(
+        "Which guarantee could a build violate, and which fault would expose that?",
+        "Loop over seeds and print those with violations. If twenty seeds find nothing, ask which bug the other replicas could hide, and choose a fault that hits them too.",
+        'for seed in range(20): for faults in (None, "outage"): if run_with_faults(seed, faults, build="A").violations: print(seed, faults); break. Do it for each build. Two of the five are correct.',
+    ),
+    wrong={
+        "run_shows_no_violation": "The check repeated your run and found no violation. A timeout is not a violation. Did you see one with this seed, these faults and this build?",
+        "faults_beyond_guarantees": "Unmodified kvcore fails this run too. Can any store tolerate these faults?",
+        "misses_bug": "More seeds may not help. Which bug stays hidden while machines fail one at a time, and which fault would expose it?",
+        "invalid_fault_format": 'List fault kinds, such as "crash, pause", or pass run.faults, which includes the times.',
+        "no_faults_selected": "An empty string means no faults. Did you mean None, which selects the default kinds?",
+    },
+    compare="Both report the same three builds. The first gives the seeds that a loop found. The second lists only the faults that matter, which makes debugging easier. show_changes() prints the line that each build changed.",
+)
+def check(report: object, _seeds: Iterable[int]) -> Verdict:
+    """Validate the format, reproduce each reported bug, then look for missed bugs."""
+    if not isinstance(report, Mapping) or set(report) != set(BUILD_NAMES):
+        return not_yet(
+            f"report is {short_repr(report)}",
+            f"{', '.join(BUILD_NAMES)}: {_FORMAT}",
+            hint="invalid_fault_format",
+        )
+    for name, finding in report.items():
+        if not _is_well_formed(finding):
+            return not_yet(f"{name}: {short_repr(finding)}", _FORMAT, hint="invalid_fault_format")
+    reported = {name: finding for name, finding in report.items() if finding != CORRECT}
+    proven, refuted, beyond_guarantees = [], [], []
+    for name, (seed, finding) in reported.items():
+        faults = format_faults(finding) if isinstance(finding, list | tuple) else finding
+        if not has_violation(seed, faults, name):
+            refuted.append(name)
+        elif has_violation(seed, faults, "kvcore"):
+            beyond_guarantees.append(name)
+        else:
+            proven.append(name)
+    cleared = sum(
+        finding == CORRECT and not get_change(name).is_bug for name, finding in report.items()
+    )
+    points = len(proven) + cleared + _FALSE_REPORT_POINTS * len(refuted + beyond_guarantees)
+    summary = f"{points} of {len(BUILD_NAMES)} points; proven: {', '.join(proven) or 'none'}"
+    score = max(points, 0), len(BUILD_NAMES)
+    if refuted or beyond_guarantees:
+        penalty = f"not proven, {_FALSE_REPORT_POINTS} points each: {', '.join(refuted + beyond_guarantees)}"
+        has_no_faults = any(reported[name][1] == "" for name in refuted)
+        hint = (
+            "no_faults_selected"
+            if has_no_faults
+            else "run_shows_no_violation"
+            if refuted
+            else "faults_beyond_guarantees"
+        )
+        return not_yet(
+            f"{summary}; {penalty}", "a run that only this build fails", hint=hint, score=score
+        )
+    if points < len(BUILD_NAMES):
+        expected = "a reproduction for every buggy build"
+        return not_yet(
+            f"{summary}; a build marked {CORRECT} has a bug",
+            expected,
+            hint="misses_bug",
+            score=score,
+        )
+    return passed(
+        f"{points} of {len(BUILD_NAMES)} points: {', '.join(proven)} proven, no false reports. Now run show_changes()"
+    )
+
+
+def _is_well_formed(finding: object) -> bool:
+    """Return whether the finding is "correct" or a valid (seed, faults) pair."""
+    if finding == CORRECT:
+        return True
+    if (
+        not isinstance(finding, tuple | list)
+        or len(finding) != 2
+        or not isinstance(finding[0], int)
+    ):
+        return False
+    faults = finding[1]
+    if isinstance(faults, str):
+        return is_valid_fault_text(faults)
+    return faults is None or (
+        isinstance(faults, list | tuple) and all(isinstance(fault, Fault) for fault in faults)
+    )
+
+
+def has_violation(seed: int, faults: str | None, build: str) -> bool:
+    """Return whether the build violates a guarantee in this run."""
+    return bool(run_with_faults(seed, faults, build).violations)
+
+
+# Solutions, which `reveal` prints.
+
+report_from_seed_search = solution(
+    {
+        find_build("weak revision check"): (0, None),
+        find_build("shorter condition"): "correct",
+        find_build("misspelled header"): (8, None),
+        find_build("longer window"): "correct",
+        find_build("skipped fsync"): (0, "outage"),
+    }
+)
+
+report_with_minimal_faults = solution(
+    {
+        find_build("weak revision check"): (0, ""),
+        find_build("shorter condition"): "correct",
+        find_build("misspelled header"): (
+            1,
+            "power-cut leader at 0.4 for 1.0, pause leader at 2.0 for 0.4",
+        ),
+        find_build("longer window"): "correct",
+        find_build("skipped fsync"): (1, "outage any at 0.5 for 0.5 seed 3"),
+    }
+)
+
+
+# Wrong answers, which test the check.
+
+
+report_all_are_correct = wrong_answer(dict.fromkeys("ABCDE", "correct"), hint="misses_bug")
+report_misses_one_bug = wrong_answer(
+    report_with_minimal_faults | {find_build("skipped fsync"): "correct"}, hint="misses_bug"
+)
+report_no_answer_is_a_bug = wrong_answer(
+    report_with_minimal_faults | {find_build("shorter condition"): (1, "isolate")},
+    hint="run_shows_no_violation",
+)
+report_another_seed = wrong_answer(
+    report_with_minimal_faults
+    | {find_build("misspelled header"): (1, "crash leader at 0.4 for 0.4")},
+    hint="run_shows_no_violation",
+)
+report_no_fault_at_all = wrong_answer(
+    report_with_minimal_faults | {find_build("misspelled header"): (2, "")},
+    hint="no_faults_selected",
+)
+report_without_a_proof = wrong_answer(
+    report_with_minimal_faults | {find_build("weak revision check"): "broken"},
+    hint="invalid_fault_format",
+)
+report_in_words = wrong_answer(
+    report_with_minimal_faults | {find_build("skipped fsync"): (3, "the power fails")},
+    hint="invalid_fault_format",
+)
+report_beyond_guarantees = wrong_answer(
+    report_with_minimal_faults
+    | {
+        find_build("longer window"): (
+            0,
+            "new-disk any at 0.3 for 1 seed 1, new-disk any at 0.31 for 1 seed 2, new-disk any at 0.32 for 1 seed 4",
+        )
+    },
+    hint="faults_beyond_guarantees",
+)

@@ -1,0 +1,110 @@
+"""The five builds of exercises 13b and 13c. Spoilers: finish the exercises first.
+
+Each build changes one line of kvcore. If `KVCOURSE_STUDENT` is set, that ID determines which build
+gets which change.
+"""
+
+import difflib
+import hashlib
+import inspect
+import os
+import textwrap
+from collections.abc import Callable
+from typing import Any
+
+from kvcore.jetstream.stream.dedup import RecentIds
+from kvcore.jetstream.stream.publish import check_compare_and_set
+from kvcore.jetstream.stream.stream import Stream
+from kvcore.node.consensus.log_store import StoredLog
+from kvcore.structs import FrozenStruct
+from kvcore.verify.injected_bugs import Patch
+
+
+class SourceChange(FrozenStruct):
+    """An edit of one function. The build runs exactly the code that its diff shows."""
+
+    function: Callable[..., Any]
+    old: str
+    new: str
+    explanation: str
+    is_bug: bool = True
+
+    def apply(self, patch: Patch) -> None:
+        """Replace the function's code with the edited version."""
+        _, edited = self._read_versions()
+        definitions: dict[str, Any] = {}
+        exec(edited, self.function.__globals__, definitions)
+        patch(self.function, "__code__", definitions[self.function.__name__].__code__)
+
+    def format_diff(self) -> str:
+        """Return the changed line with its context, as a unified diff without headers."""
+        original, edited = self._read_versions()
+        lines = difflib.unified_diff(original.splitlines(), edited.splitlines(), n=1)
+        return "\n".join(line for line in lines if not line.startswith(("---", "+++", "@@")))
+
+    def _read_versions(self) -> tuple[str, str]:
+        original = textwrap.dedent(inspect.getsource(self.function))
+        assert original.count(self.old) == 1, f"{self.function.__qualname__} has changed"
+        return original, original.replace(self.old, self.new)
+
+
+CHANGES = {
+    "weak revision check": SourceChange(
+        check_compare_and_set,
+        "!= last",
+        "> last",
+        "An outdated revision now passes the check. Two writers expose this without any fault.",
+    ),
+    "shorter condition": SourceChange(
+        StoredLog.write,
+        "ready.truncate_from is not None",
+        "ready.truncate_from",
+        "The conditions differ only for index 0, and log indexes start at 1.",
+        is_bug=False,
+    ),
+    "misspelled header": SourceChange(
+        Stream._publish,
+        "publish_headers.MSG_ID",
+        'b"Nats-Message-Id"',
+        "The stream never sees a message ID. This shows only when a stored put is retried.",
+    ),
+    "longer window": SourceChange(
+        RecentIds.forget_before,
+        "<= time",
+        "< time",
+        "Message IDs are remembered for one more nanosecond.",
+        is_bug=False,
+    ),
+    "skipped fsync": SourceChange(
+        StoredLog.write,
+        "return not ready.is_durable",
+        "return False",
+        "No entry waits for an fsync. Replication hides this until a majority loses power.",
+    ),
+}
+BUILD_NAMES = tuple("ABCDE")
+
+
+def assign_changes() -> dict[str, str]:
+    """Map each build to its key in `CHANGES`. The student ID ignores case and outer whitespace."""
+    changes = list(CHANGES)
+    if student := os.environ.get("KVCOURSE_STUDENT", "").strip().casefold():
+        # Unlike random.shuffle, a hash is guaranteed to agree across Python versions.
+        changes.sort(key=lambda change: hashlib.sha256(f"{student}/{change}".encode()).digest())
+    return dict(zip(BUILD_NAMES, changes, strict=True))
+
+
+def get_change(build: str) -> SourceChange:
+    """Return the change in one of the current student's builds.
+
+    Raises:
+        ValueError: There is no such build.
+    """
+    if build not in BUILD_NAMES:
+        raise ValueError(f"There is no build {build!r}. Choose from {', '.join(BUILD_NAMES)}.")
+    return CHANGES[assign_changes()[build]]
+
+
+def find_build(change: str) -> str:
+    """Return the name of the current student's build with this key of `CHANGES`."""
+    return {assigned: build for build, assigned in assign_changes().items()}[change]

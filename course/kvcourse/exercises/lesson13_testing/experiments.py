@@ -1,0 +1,101 @@
+"""Helpers and expected prediction outcomes for lesson 13."""
+
+import re
+from collections.abc import Mapping, Sequence
+from textwrap import fill
+
+from msgspec.structs import replace
+
+from kvcore.lab import progress_file
+from kvcore.lab.checks.feedback import print_message
+from kvcore.lab.panels import render_prose, render_python, show_panel
+from kvcore.lab.predictions import ExpectedOutcome
+from kvcore.limits import MILLISECOND_NS
+from kvcore.sim.faults.nemesis import Fault
+from kvcore.sim.faults.operations import History
+from kvcore.verify.fault_run import FaultRunResult
+from kvcore.verify.linearizability import LinearizabilityReport, check_linearizability
+from kvcourse.exercises.lesson13_testing.builds import CHANGES, assign_changes
+
+ASSUMPTIONS = ("not applied", "applied", "either")
+_ENTRY = re.compile(r"BucketEntry\(revision=\d+, key='(.*?)', value=b'(.*?)', operation='(.*?)'\)")
+_LINE_WIDTH = 74  # characters
+_TIMEOUT_NS = 200 * MILLISECOND_NS
+
+
+def _name_failing_assumptions(verdicts: Mapping[str, str]) -> str:
+    """Return which assumptions make the checker report a violation."""
+    failures = [name for name in ASSUMPTIONS[:2] if verdicts[name] == "invalid"]
+    return {0: "neither", 2: "both"}.get(len(failures), "".join(failures))
+
+
+OUTCOMES = {
+    "13.unknown": ExpectedOutcome("both", _name_failing_assumptions),
+    "13.quiet": ExpectedOutcome(
+        "nothing", lambda failures: "a violation" if failures else "nothing"
+    ),
+    "13.random": ExpectedOutcome("no", lambda failure: "yes" if failure else "no"),
+}
+
+
+def check_assuming(history: History, assumed: str) -> LinearizabilityReport:
+    """Check a history under one of the `ASSUMPTIONS` about timed-out writes.
+
+    "applied" means that each such write took effect before its timeout.
+    """
+    assert assumed in ASSUMPTIONS, assumed
+    adjusted = History()
+    for operation in history.operations:
+        if operation.result != "unknown" or not operation.is_write or assumed == "either":
+            adjusted.operations.append(operation)
+        elif assumed == "applied":
+            end = operation.began + _TIMEOUT_NS
+            adjusted.operations.append(replace(operation, result="ok", ended=end))
+    return check_linearizability(adjusted)
+
+
+def show_run(run: FaultRunResult) -> None:
+    """Print a run's faults, operation counts and first violation of each kind."""
+    calls = run.history
+    print_message(f"seed {run.seed}: {_summarize_faults(run.faults)}")
+    results = ", ".join(
+        f"{calls.count(result)} {result}" for result in ("ok", "refused", "unknown")
+    )
+    print_message(f"  {len(calls.operations)} operations: {results}")
+    first = {violation.kind: violation.text for violation in reversed(run.violations)}
+    for kind in dict.fromkeys(violation.kind for violation in run.violations):
+        text = f"✗ {kind}: {_ENTRY.sub(_format_entry, first[kind])}"
+        print_message(fill(text, _LINE_WIDTH, initial_indent="  ", subsequent_indent="      "))
+    if not first:
+        print_message("  no violation")
+
+
+def show_changes() -> None:
+    """Show the line that each build changed, once 13b is passed or was attempted three times."""
+    state = progress_file.exercise("13b")
+    if not state.passed and state.attempts < progress_file.TRIES_COUNT:
+        print_message("The changes unlock after you pass 13b or make three attempts.")
+        return
+    for build, name in assign_changes().items():
+        change = CHANGES[name]
+        effect = "a bug" if change.is_bug else "harmless"
+        title = f"Build {build}: {name} in {change.function.__qualname__} ({effect})"
+        diff = change.format_diff()
+        show_panel(
+            title,
+            render_prose(change.explanation) + render_python(diff),
+            text=f"{title}\n{change.explanation}\n{diff}",
+            color="lost" if change.is_bug else "follower",
+        )
+
+
+def _format_entry(entry: re.Match[str]) -> str:
+    """Format a log entry as the operation that wrote it."""
+    key, value, operation = entry.groups()
+    return f"{operation.lower() or 'put'} {key} {value}"
+
+
+def _summarize_faults(faults: Sequence[Fault]) -> str:
+    """Return each fault's kind and target, without its timing."""
+    labels = [f"{fault.name} {'leader' if fault.is_at_leader else 'any'}" for fault in faults]
+    return ", ".join(labels) or "no fault"

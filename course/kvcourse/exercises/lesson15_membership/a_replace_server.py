@@ -1,0 +1,328 @@
+"""15a: run the learner's replacement procedure while the new server is slow to catch up.
+
+Each seed runs three cases. Faults start when the procedure removes the old server, so they hit the
+copy however long the procedure took to get there. A stall lasts until the procedure has seen it, so
+no fixed delay is long enough.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from random import Random
+from typing import Any
+
+from nats.errors import Error as NatsError
+
+from kvcore.cluster import BaseCluster
+from kvcore.cluster.replicas import ReplicaStatus
+from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.sim.hosts.views import META
+from kvcourse.exercises.lesson15_membership.experiments import (
+    BUCKET,
+    create_orders,
+    describe_members,
+)
+
+SLOW_COPY = "the copy stalls"
+OUTAGE = "two servers reboot during the copy"
+DEAD = "the old server is already dead"
+_LIMIT_SECONDS = 120.0
+_LONG_STALL_SECONDS = 70.0  # outlasts a loop that gives up after a minute
+_QUERY_SECONDS = 0.25  # bounds the cost of a loop that polls without sleeping
+_LINK_SECONDS = 0.1
+_REBOOT_SECONDS = 5.0
+
+
+@exercise(
+    "15a",
+    names=("replace_server",),
+    seeds=2,
+    hints=(
+        "In Experiment 3, which order had no outage? What had finished by the time of its last step?",
+        "Add, remove, wait, wipe. Wait until `replicas` lists the new server as current, and treat an error as 'not yet'.",
+        "After add_server and remove_server, loop: try `await cluster.replicas(bucket)`, leave the loop if a replica has `.server == new` and `.is_current`, ignore NatsError and RuntimeError, and sleep a second. Then call replace_disk.",
+    ),
+    wrong={
+        "removes_first": "With two voters, the meta group tolerates no failure. Which step can come first?",
+        "wipes_too_early": "The old server still had one of only three replicas. A copy can take any amount of time. Is the new server in the list, and is it current? The list can also be empty.",
+        "returns_too_early": "The operator will now start on the next server. How many replicas does the bucket have?",
+        "never_finishes": "What are you waiting for? A replica moves only after its server is removed, and a dead server never becomes current. Only `replicas` tells you that the copy is done.",
+        "stops_at_error": "If it can't reach the bucket's leader, `replicas` raises an error. Does that mean that the replacement has failed?",
+        "keeps_old_server": "Two things must happen to the old server. Which call takes it out of the membership, and which erases its disk?",
+    },
+    compare="One solution waits for the new server, and the other counts the current replicas that will remain. Both wait for a condition, because no fixed delay is long enough.",
+)
+def check(replace_server: Any, seeds: Iterable[int]) -> Verdict:
+    """Run each case in a new cluster for each seed."""
+    for seed in seeds:
+        for case in (SLOW_COPY, OUTAGE, DEAD):
+            verdict = in_simulation(_run_case, replace_server, case, seed=seed, servers=3)
+            if verdict is not None:
+                return verdict
+    return passed("replaced a running and a dead server, despite a stalled copy and reboots")
+
+
+class _FaultyCluster(SimulatedCluster):
+    """The cluster that the procedure receives. It injects faults and records the first mistake."""
+
+    def __init__(self, cluster: SimulatedCluster, case: str, seed: int) -> None:
+        super().__init__(cluster.simulation)
+        rng = Random(f"{seed}/{case}")
+        self.case, self.seed = case, seed
+        self.old = rng.choice(("n1", "n2", "n3"))
+        self.others = [server.name for server in self.servers if server.name != self.old]
+        self.is_wiped = False
+        self.query_error: Exception | None = None
+        self.mistake: Verdict | None = None
+        self._stall_seconds = _LONG_STALL_SECONDS if seed % 2 else rng.uniform(12, 20)
+        self._queried = asyncio.Event()
+        self._new: list[str] = []
+        self._steps: list[str] = []
+        self._faults: asyncio.Task[None] | None = None
+
+    async def add_server(self) -> str:
+        name = await super().add_server()
+        await self.slow_links(name, _LINK_SECONDS)
+        self._new.append(name)
+        self._record(f"add_server() returns {name!r}")
+        return name
+
+    async def remove_server(self, name: str) -> None:
+        await super().remove_server(name)
+        self._record(f"remove_server({name!r}) returns")
+        if self.case != DEAD and not self._new:
+            self.reject("the meta group shrank to two voters", "three voters", "removes_first")
+        if self._faults is None:
+            self._faults = asyncio.create_task(self._inject_faults())
+
+    async def replace_disk(self, name: str | None = None) -> None:
+        self._check_shutdown(name)
+        self.is_wiped |= name == self.old
+        await super().replace_disk(name)
+
+    async def crash(self, name: str | None = None) -> None:
+        self._check_shutdown(name)
+        await super().crash(name)
+
+    async def replicas(self, bucket: str) -> list[ReplicaStatus]:
+        await asyncio.sleep(_QUERY_SECONDS)
+        try:
+            return await super().replicas(bucket)
+        except (NatsError, RuntimeError) as error:
+            self.query_error = error
+            raise
+        finally:
+            self._queried.set()
+
+    def has_new_voter(self) -> bool:
+        """Return whether a server that the procedure added votes in the bucket's group."""
+        return any(name in view.voters for view in self.views(BUCKET) for name in self._new)
+
+    def reject(self, observed: str, required: str, hint: str) -> None:
+        """Record a mistake, unless there was an earlier one."""
+        if self.mistake is None:
+            self.mistake = not_yet(
+                f"replacing {self.old} ({self.case}): {observed}",
+                required,
+                seed=self.seed,
+                hint=hint,
+                trace=self._steps,
+            )
+
+    def _check_shutdown(self, name: str | None) -> None:
+        self._record(f"{name} is shut down")
+        if self.simulation.host(name).node is not None and not self.has_new_voter():
+            self.reject(
+                f"{name} was shut down before a new server had a replica",
+                "three replicas at all times",
+                "wipes_too_early",
+            )
+
+    def _record(self, step: str) -> None:
+        self._steps.append(f"{self.time():5.1f} s  {step}; {describe_members(self, BUCKET)}")
+
+    async def _inject_faults(self) -> None:
+        if self.case == OUTAGE:
+            for name in self.others:
+                await super().crash(name)
+            await asyncio.sleep(_REBOOT_SECONDS)
+            for name in self.others:
+                await self.restart(name)
+        elif self.case == SLOW_COPY and self._new:
+            await self.partition(self._new)
+            await asyncio.sleep(self._stall_seconds)
+            self._queried.clear()
+            await self._queried.wait()
+            await self.heal()
+
+
+async def _run_case(plain: BaseCluster, procedure: Any, case: str, seed: int) -> Verdict | None:
+    assert isinstance(plain, SimulatedCluster)
+    await create_orders(plain)
+    cluster = _FaultyCluster(plain, case, seed)
+    if case == DEAD:
+        await plain.crash(cluster.old)
+        await asyncio.sleep(1)
+    deadline = plain.time() + _LIMIT_SECONDS
+    try:
+        await call_answer(procedure, cluster, cluster.old, BUCKET, seconds=_LIMIT_SECONDS)
+    except (NatsError, RuntimeError, TimeoutError) as error:
+        if plain.time() >= deadline:
+            observed, hint = f"still running after {_LIMIT_SECONDS:.0f} s", "never_finishes"
+        elif error is cluster.query_error:
+            observed, hint = f"raised {type(error).__name__}", "stops_at_error"
+        else:
+            raise
+        cluster.reject(observed, "a completed replacement", hint)
+    _check_final_state(cluster)
+    return cluster.mistake
+
+
+def _check_final_state(cluster: _FaultyCluster) -> None:
+    if not cluster.has_new_voter():
+        observed = "returned before a new server had a replica"
+        cluster.reject(observed, "three replicas without the old server", "returns_too_early")
+    meta = max(cluster.views(META), key=lambda view: view.last_index)
+    if cluster.old in meta.voters or not cluster.is_wiped:
+        observed = f"{cluster.old} {'is still a member' if cluster.is_wiped else 'was not wiped'}"
+        cluster.reject(observed, "the old server removed and wiped", "keeps_old_server")
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+async def replace_when_new_is_current(cluster, old, bucket):
+    """Wait until the new server's replica is current."""
+    new = await cluster.add_server()
+    await cluster.remove_server(old)
+    while True:
+        with suppress(NatsError, RuntimeError):  # the leader is unreachable
+            replicas = await cluster.replicas(bucket)
+            if any(replica.server == new and replica.is_current for replica in replicas):
+                break
+        await asyncio.sleep(1)
+    await cluster.replace_disk(old)
+
+
+@solution
+async def replace_when_three_remain(cluster, old, bucket):
+    """Wait until three other servers have current replicas."""
+    await cluster.add_server()
+    await cluster.remove_server(old)
+    remaining = set()
+    while len(remaining) < 3:
+        await asyncio.sleep(1)
+        try:
+            replicas = await cluster.replicas(bucket)
+        except (NatsError, RuntimeError):
+            continue
+        remaining = {replica.server for replica in replicas if replica.is_current} - {old}
+    await cluster.replace_disk(old)
+
+
+# Wrong answers, which test the check.
+
+
+async def _list_current(cluster, bucket):
+    return [replica.server for replica in await cluster.replicas(bucket) if replica.is_current]
+
+
+async def _wait_until_current(cluster, bucket, name):
+    while True:
+        with suppress(NatsError, RuntimeError):
+            if name in await _list_current(cluster, bucket):
+                return
+        await asyncio.sleep(1)
+
+
+@wrong_answer(hint="removes_first")
+async def replace_removes_first(cluster, old, bucket):
+    await cluster.remove_server(old)
+    await _wait_until_current(cluster, bucket, await cluster.add_server())
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="wipes_too_early")
+async def replace_wipes_first(cluster, old, bucket):
+    await cluster.replace_disk(old)
+    new = await cluster.add_server()
+    await cluster.remove_server(old)
+    await _wait_until_current(cluster, bucket, new)
+
+
+@wrong_answer(hint="wipes_too_early")
+async def replace_sleeps(cluster, old, bucket):
+    await cluster.add_server()
+    await cluster.remove_server(old)
+    await asyncio.sleep(90)
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="wipes_too_early")
+async def replace_wipes_after_timeout(cluster, old, bucket):
+    new = await cluster.add_server()
+    await cluster.remove_server(old)
+    with suppress(TimeoutError):
+        await asyncio.wait_for(_wait_until_current(cluster, bucket, new), 60)
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="wipes_too_early")
+async def replace_counts_old_server(cluster, old, bucket):
+    await cluster.add_server()
+    await cluster.remove_server(old)
+    current = []
+    while len(current) < 3:
+        with suppress(NatsError, RuntimeError):
+            current = await _list_current(cluster, bucket)
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="wipes_too_early")
+async def replace_treats_error_as_done(cluster, old, bucket):
+    new = await cluster.add_server()
+    await cluster.remove_server(old)
+    with suppress(NatsError, RuntimeError):
+        while new not in await _list_current(cluster, bucket):
+            await asyncio.sleep(1)
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="returns_too_early")
+async def replace_does_not_wait(cluster, old, bucket):
+    await cluster.add_server()
+    await cluster.remove_server(old)
+
+
+@wrong_answer(hint="never_finishes")
+async def replace_waits_before_removal(cluster, old, bucket):
+    await _wait_until_current(cluster, bucket, await cluster.add_server())
+    await cluster.remove_server(old)
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="never_finishes")
+async def replace_waits_for_dead_server(cluster, old, bucket):
+    await _wait_until_current(cluster, bucket, old)
+    await replace_when_new_is_current(cluster, old, bucket)
+
+
+@wrong_answer(hint="stops_at_error")
+async def replace_raises_without_leader(cluster, old, bucket):
+    new = await cluster.add_server()
+    await cluster.remove_server(old)
+    while new not in await _list_current(cluster, bucket):
+        await asyncio.sleep(1)
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="keeps_old_server")
+async def replace_never_wipes(cluster, old, bucket):
+    new = await cluster.add_server()
+    await cluster.remove_server(old)
+    await _wait_until_current(cluster, bucket, new)

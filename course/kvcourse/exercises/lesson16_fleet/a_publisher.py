@@ -1,0 +1,440 @@
+"""Exercise 16a: validate a release and publish it atomically with compare-and-set.
+
+The check calls the learner's function with invalid releases, concurrent writers, lost requests and
+lost acks. After each call, it compares the return value with the bucket's contents.
+"""
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from random import Random
+from typing import Any
+
+from nats.errors import Error
+from nats.js.errors import KeyWrongLastSequenceError
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.structs import FrozenStruct
+from kvcore.viz.figure import Picture
+from kvcore.viz.logstrip import StripEntry, log_strip
+from kvcourse.exercises.lesson06_partitions.scenarios import entries_of, keys_of
+from kvcourse.exercises.lesson16_fleet.faults import lose_next_ack, lose_next_write
+from kvcourse.exercises.lesson16_fleet.fleet import (
+    BUCKET,
+    HISTORY,
+    KEY,
+    V1,
+    V2,
+    Release,
+    find_problems,
+    make_release,
+)
+
+CALL_SECONDS = 20.0
+TIMEOUT_SECONDS = 0.5
+FAULT_SECONDS = 3.0
+INVALID_CONFIG = V2 | {"retries": 9}
+EARLIER_RELEASE = make_release(V1, by="setup 0")
+REQUIRED = "stored once unless another operator wrote first, and a matching return value"
+
+
+class PublishFixture(FrozenStruct):
+    """A cluster, with bucket handles for the learner and for a competing operator."""
+
+    cluster: BaseCluster
+    kv: KeyValue
+    rival: KeyValue
+
+    async def publish_as_rival(self) -> None:
+        """Publish a competing release on top of the latest revision."""
+        newest = (await entries_of(self.rival, KEY))[-1].revision
+        await self.rival.update(KEY, json.dumps(make_release(V2, by="rival")).encode(), last=newest)
+
+
+async def _inject_no_fault(_fixture: PublishFixture) -> None:
+    pass
+
+
+async def _lose_ack(fixture: PublishFixture) -> None:
+    await lose_next_ack(fixture.kv)
+
+
+async def _lose_request(fixture: PublishFixture) -> None:
+    await lose_next_write(fixture.kv)
+
+
+async def _lose_ack_then_overwrite(fixture: PublishFixture) -> None:
+    await lose_next_ack(fixture.kv, meanwhile=fixture.publish_as_rival)
+
+
+async def _pause_server(fixture: PublishFixture) -> None:
+    await fixture.cluster.pause("n1")
+    await asyncio.sleep(2)
+    await fixture.cluster.resume("n1")
+
+
+class PublishCase(FrozenStruct):
+    """One test of `publish`. If `is_late`, another operator publishes before the call."""
+
+    description: str
+    fault: Callable[[PublishFixture], Awaitable[None]] = _inject_no_fault
+    release: Release | None = None
+    is_late: bool = False
+
+
+CASES = (
+    PublishCase("no faults"),
+    PublishCase("an invalid release", release=make_release(V1, INVALID_CONFIG, 5, by="you")),
+    PublishCase("another operator wrote first", is_late=True),
+    PublishCase(
+        "a repeated release, and another operator wrote first",
+        release=EARLIER_RELEASE,
+        is_late=True,
+    ),
+    PublishCase("the ack is lost", _lose_ack),
+    PublishCase("a repeated release, and the ack is lost", _lose_ack, release=EARLIER_RELEASE),
+    PublishCase("the ack is lost, and a rival publishes on top", _lose_ack_then_overwrite),
+    PublishCase("the server is paused for 2 s", _pause_server),
+    PublishCase("the request is lost", _lose_request),
+)
+
+
+class PublishResult(FrozenStruct):
+    """The result of one `publish` call and its effect on the bucket."""
+
+    returned: object
+    error: Exception | None
+    expected_revision: int
+    keys: list[str]
+    added: list[KeyValue.Entry]
+    stored_revisions: list[int | None]  # the new revisions that contain the release
+
+
+@exercise(
+    "16a",
+    names=("publish",),
+    seeds=2,
+    hints=(
+        "What can go wrong before the request, at the server, and on the way back?",
+        "Call find_problems(release) first. Then update one key with last=revision, which is safe to retry. If it is rejected, read the first entry after `revision`: it may be your own.",
+        "In a loop, return await kv.update(KEY, the JSON bytes, last=revision). On KeyWrongLastSequenceError, take the first entry of entries_of(kv, KEY) after revision: return its revision if the value is yours, else None. On any other Error, sleep and retry.",
+    ),
+    wrong={
+        "publishes_invalid_release": "An invalid release was published to twenty services. What could have stopped it before the first request?",
+        "hides_validation_error": "You correctly stored nothing. How does the operator learn what is wrong with the release?",
+        "splits_release_across_keys": "The settings are in separate keys. What does a service run after receiving only the first one?",
+        "overwrites_rival": "You overwrote another operator's release. Which revision did your request expect?",
+        "unconditional_retry": "After a timeout, you retried without a condition. What happened to the first request?",
+        "overlooks_own_write": "The release is stored, but you returned None. Whose write caused your retry to be rejected?",
+        "checks_only_newest": "Your release was stored, and then another operator published. Does the latest entry tell you whether yours was stored?",
+        "error_not_caught": "An exception does not tell the operator whether the release is stored. Which errors should you retry?",
+        "matches_earlier_release": "An identical release was published earlier, as happens in a rollback. Which entry could this call have written?",
+        "gives_up_early": "There was no conflict, but nothing is stored. What else can a timeout mean?",
+        "wrong_return_value": "Return the release's revision, or None if another operator wrote first.",
+    },
+    compare="One reads the history only after a rejection. The other reads it before every attempt, which costs an extra request. Both keep the original expected revision, so retries are idempotent.",
+)
+def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+    """Test the learner's `publish` against every `PublishCase`, once per seed."""
+    for seed in seeds:
+        verdict = in_simulation(_check_seed, learner, seed=seed)
+        if verdict is not None:
+            return verdict
+    return passed("handles lost requests, lost acks, a concurrent writer and a repeated release")
+
+
+async def _check_seed(cluster: BaseCluster, publish: Any, seed: int) -> Verdict | None:
+    rival = (
+        await (await cluster.connect())
+        .jetstream(timeout=5)
+        .create_key_value(bucket=BUCKET, history=HISTORY)
+    )
+    for number in range(Random(seed).randint(1, 4)):
+        await rival.put(KEY, json.dumps(make_release(V1, by=f"setup {number}")).encode())
+    js = (await cluster.connect()).jetstream(timeout=TIMEOUT_SECONDS)
+    fixture = PublishFixture(cluster, await js.key_value(BUCKET), rival)
+    for number, case in enumerate(CASES):
+        release = case.release or make_release(V1, V2, 5, by=f"you, {number}")
+        call = await _run_case(fixture, publish, case, release)
+        hint = (
+            _diagnose_invalid(call)
+            if find_problems(release)
+            else _diagnose(call, is_late=case.is_late)
+        )
+        if hint:
+            outcome = (
+                type(call.error).__name__ if call.error else f"returned {short_repr(call.returned)}"
+            )
+            stored = ", ".join(map(str, call.stored_revisions))
+            entries = [entry for key in call.keys for entry in await entries_of(rival, key)]
+            return not_yet(
+                f"{case.description}: {outcome}; {f'stored at {stored}' if stored else 'not stored'}",
+                "ValueError, and nothing stored" if find_problems(release) else REQUIRED,
+                seed=seed,
+                hint=hint,
+                trace=[
+                    f"{case.description}; the bucket after publish:",
+                    *map(_format_entry, entries),
+                ],
+                diagram=partial(_draw_call, call, entries),
+            )
+    return None
+
+
+async def _run_case(
+    fixture: PublishFixture, publish: Any, case: PublishCase, release: Release
+) -> PublishResult:
+    before = await entries_of(fixture.rival, KEY)
+    if case.is_late:
+        await fixture.publish_as_rival()
+    revision = before[-1].revision
+    answer = call_answer(publish, fixture.kv, dict(release), revision, seconds=CALL_SECONDS)
+    task = asyncio.ensure_future(answer)
+    fault = asyncio.ensure_future(case.fault(fixture))
+    await asyncio.wait([task])
+    await asyncio.wait([fault], timeout=FAULT_SECONDS)
+    fault.cancel()  # it may still be waiting for a write
+    error = task.exception()
+    if error is not None and not isinstance(error, Error | TimeoutError | ValueError):
+        raise error
+    added = (await entries_of(fixture.rival, KEY))[len(before) + case.is_late :]
+    stored_revisions = [
+        entry.revision for entry in added if json.loads(entry.value or b"0") == release
+    ]
+    returned = None if error else task.result()
+    return PublishResult(
+        returned, error, revision, await keys_of(fixture.rival), added, stored_revisions
+    )
+
+
+def _diagnose_invalid(call: PublishResult) -> str:
+    """Return the hint key for a mishandled invalid release, or "" if it was rejected."""
+    if call.added:
+        return "publishes_invalid_release"
+    return "" if isinstance(call.error, ValueError) else "hides_validation_error"
+
+
+def _diagnose(call: PublishResult, *, is_late: bool) -> str:
+    """Return the hint key for a mishandled valid release, or "" if the call was correct."""
+    if call.keys != [KEY]:
+        return "splits_release_across_keys"
+    if is_late and call.stored_revisions:
+        return "overwrites_rival"
+    if len(call.stored_revisions) > 1:
+        return "unconditional_retry"
+    if call.error is not None:
+        return "error_not_caught"
+    if type(call.returned) is int and 0 < call.returned < call.expected_revision:
+        return "matches_earlier_release"
+    if call.returned is None and call.stored_revisions:
+        return (
+            "overlooks_own_write"
+            if call.added[-1].revision == call.stored_revisions[0]
+            else "checks_only_newest"
+        )
+    if call.returned is None and not is_late:
+        return "gives_up_early"
+    return (
+        ""
+        if call.returned == (call.stored_revisions[0] if call.stored_revisions else None)
+        else "wrong_return_value"
+    )
+
+
+def _format_entry(entry: KeyValue.Entry) -> str:
+    return f"  {entry.revision:>3}  {entry.key} = {(entry.value or b'').decode()}"
+
+
+def _draw_call(call: PublishResult, entries: list[KeyValue.Entry]) -> Picture:
+    """Draw the bucket from the expected revision onward, and mark the learner's release."""
+    labels = {call.expected_revision: "old"} | dict.fromkeys(call.stored_revisions, "yours")
+    boxes = [
+        StripEntry(
+            entry.revision,
+            "KEY" if entry.key == KEY else entry.key,
+            labels.get(entry.revision, "other"),
+        )
+        for entry in entries
+        if entry.revision and entry.revision >= call.expected_revision
+    ]
+    return log_strip(boxes, title=f"after publish(kv, release, {call.expected_revision})")
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+async def publish_reads_after_rejection(kv, release, revision):
+    """Retry the update, and read the history if it is rejected."""
+    if errors := find_problems(release):
+        raise ValueError("; ".join(errors))
+    value = json.dumps(release).encode()
+    while True:
+        try:
+            return await kv.update(KEY, value, last=revision)
+        except KeyWrongLastSequenceError:
+            newer = [e for e in await entries_of(kv, KEY) if e.revision > revision]
+            return newer[0].revision if newer[0].value == value else None
+        except Error:
+            await asyncio.sleep(0.2)
+
+
+@solution
+async def publish_reads_before_attempt(kv, release, revision):
+    """Read the history before every attempt."""
+    if find_problems(release):
+        raise ValueError(find_problems(release)[0])
+    while True:
+        for entry in await entries_of(kv, KEY):
+            if entry.revision > revision:
+                return entry.revision if json.loads(entry.value) == release else None
+        try:
+            await kv.update(KEY, json.dumps(release).encode(), last=revision)
+        except Error:
+            await asyncio.sleep(0.1)
+
+
+# Wrong answers, which test the check.
+
+
+async def _retry_update(kv, value, revision):
+    while True:
+        try:
+            return await kv.update(KEY, value, last=revision)
+        except KeyWrongLastSequenceError:
+            raise
+        except Error:
+            await asyncio.sleep(0.2)
+
+
+def _validate_and_encode(release):
+    if errors := find_problems(release):
+        raise ValueError("; ".join(errors))
+    return json.dumps(release).encode()
+
+
+@wrong_answer(hint="overwrites_rival")
+async def publish_unconditionally(kv, release, revision):
+    value = _validate_and_encode(release)
+    while True:
+        try:
+            return await kv.put(KEY, value)
+        except Error:
+            await asyncio.sleep(0.2)
+
+
+@wrong_answer(hint="overwrites_rival")
+async def publish_uses_latest_revision(kv, release, revision):
+    value = _validate_and_encode(release)
+    while True:
+        try:
+            return await _retry_update(kv, value, revision)
+        except KeyWrongLastSequenceError:
+            revision = (await kv.get(KEY)).revision
+
+
+@wrong_answer(hint="publishes_invalid_release")
+async def publish_without_validation(kv, release, revision):
+    try:
+        return await kv.update(KEY, json.dumps(release).encode(), last=revision)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="publishes_invalid_release")
+async def publish_validates_too_late(kv, release, revision):
+    stored = await kv.update(KEY, json.dumps(release).encode(), last=revision)
+    _validate_and_encode(release)
+    return stored
+
+
+@wrong_answer(hint="hides_validation_error")
+async def publish_returns_none(kv, release, revision):
+    return (
+        None
+        if find_problems(release)
+        else await kv.update(KEY, _validate_and_encode(release), last=revision)
+    )
+
+
+@wrong_answer(hint="splits_release_across_keys")
+async def publish_one_key_per_field(kv, release, revision):
+    _validate_and_encode(release)
+    for name, value in release.items():
+        revision = await kv.put(name, json.dumps(value).encode())
+    return revision
+
+
+@wrong_answer(hint="unconditional_retry")
+async def publish_again_with_put(kv, release, revision):
+    try:
+        return await publish_propagates_timeout(kv, release, revision)
+    except Error:
+        return await kv.put(KEY, _validate_and_encode(release))
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def publish_treats_timeout_as_failure(kv, release, revision):
+    try:
+        return await kv.update(KEY, _validate_and_encode(release), last=revision)
+    except Error:
+        return None
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def publish_overlooks_own_write(kv, release, revision):
+    try:
+        return await _retry_update(kv, _validate_and_encode(release), revision)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="checks_only_newest")
+async def publish_checks_only_latest_entry(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await _retry_update(kv, value, revision)
+    except KeyWrongLastSequenceError:
+        newest = (await entries_of(kv, KEY))[-1]
+        return newest.revision if newest.value == value else None
+
+
+@wrong_answer(hint="error_not_caught")
+async def publish_propagates_timeout(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await kv.update(KEY, value, last=revision)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="wrong_return_value")
+async def publish_returns_true(kv, release, revision):
+    return await kv.update(KEY, _validate_and_encode(release), last=revision) > revision
+
+
+@wrong_answer(hint="matches_earlier_release")
+async def publish_matches_earlier_release(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await _retry_update(kv, value, revision)
+    except KeyWrongLastSequenceError:
+        equal = [entry for entry in await entries_of(kv, KEY) if entry.value == value]
+        return equal[0].revision if equal else None
+
+
+@wrong_answer(hint="gives_up_early")
+async def publish_without_retry(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await kv.update(KEY, value, last=revision)
+    except Error:
+        for entry in await entries_of(kv, KEY):
+            if entry.revision > revision:
+                return entry.revision if entry.value == value else None

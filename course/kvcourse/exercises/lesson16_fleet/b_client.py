@@ -1,0 +1,456 @@
+"""Exercise 16b: a configuration client that caches the last known good release.
+
+One service starts during an outage, receives valid and invalid releases, is partitioned, restarts,
+and finally reads from a stale replica. The check calls `get` and `age` along the way.
+"""
+
+import asyncio
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from itertools import pairwise
+from typing import Any
+
+from nats.errors import Error
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import in_simulation
+from kvcore.viz.figure import Picture
+from kvcore.viz.fleetview import fleet_view
+from kvcourse.exercises.lesson16_fleet.fleet import (
+    BUCKET,
+    BUILT_IN,
+    KEY,
+    TICK_SECONDS,
+    V1,
+    V2,
+    Fleet,
+    Release,
+    Service,
+    find_problems,
+    make_release,
+)
+
+UPDATE_SECONDS = 3.0  # time allowed to receive or confirm a release
+PARTITION_SECONDS = 8.0
+NAME = "c1"
+INVALID_VALUES = {
+    "malformed JSON": b"{",
+    "a JSON string": b'"v2"',
+    "too many retries": json.dumps(make_release({**V2, "retries": 9}, by="x")).encode(),
+}
+
+
+class ClientCheckError(Exception):
+    """A failed expectation. Its arguments are the hint key, observed text and required text."""
+
+
+class ClientScenario:
+    """The service under test, its expected release and a trace of the steps."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self.fleet, self.service = fleet, Service(fleet, NAME)
+        self.expected: Release = BUILT_IN
+        self.steps: list[str] = []
+        self.step_starts: dict[str, float] = {}
+
+    async def run_for(self, seconds: float) -> None:
+        """Let time pass while the service polls its client."""
+        for _ in range(round(seconds / TICK_SECONDS)):
+            self.service.tick(self.fleet.clock())
+            await asyncio.sleep(TICK_SECONDS)
+
+    def draw(self, until: float) -> Picture:
+        """Draw the service's version above one bar per step."""
+        spans = pairwise([*self.step_starts.values(), until])
+        return fleet_view(
+            {NAME: self.service.runs},
+            until=until,
+            title="a service with your client",
+            faults=dict(zip(self.step_starts, spans, strict=True)),
+        )
+
+    def step(self, text: str) -> None:
+        """Record the start of a step in the trace."""
+        self.step_starts[text] = self.fleet.clock()
+        self.steps.append(f"{self.fleet.clock():6.1f} s  {text}")
+
+    async def publish(self, release: Release) -> None:
+        """Publish a release and expect the client to pick it up."""
+        await self.fleet.kv.put(KEY, json.dumps(release).encode())
+        self.expected = release
+
+    def expect_release(self, hint: str) -> None:
+        """Require that `follow` is still running and `get` returns the expected release."""
+        task = self.service.task
+        if task is not None and task.done():
+            error = task.exception()
+            if error is not None and not isinstance(error, Error | ValueError):
+                raise error  # a programming error: show the learner its line
+            outcome = f"ended with {type(error).__name__}" if error else "returned"
+            raise ClientCheckError(
+                "follow_exits", f"follow {outcome}", "it runs as long as the service"
+            )
+        self.service.tick(self.fleet.clock())
+        actual = self.service.client.get()
+        self.steps.append(f"{self.fleet.clock():6.1f} s    get() returns {_format_release(actual)}")
+        if actual != self.expected:
+            raise ClientCheckError(
+                hint, f"get() returned {_format_release(actual)}", _format_release(self.expected)
+            )
+
+    def expect_age(self, hint: str, minimum: float, maximum: float) -> None:
+        """Require that `age()` is between `minimum` and `maximum` seconds."""
+        age = self.service.client.age()
+        self.steps.append(f"{self.fleet.clock():6.1f} s    age() returns {short_repr(age)}")
+        if not isinstance(age, int | float) or not minimum <= age <= maximum:
+            raise ClientCheckError(
+                hint, f"age() returned {short_repr(age)}", f"{minimum:g} to {maximum:g} s"
+            )
+
+
+def _format_release(release: Any) -> str:
+    if release == BUILT_IN:
+        return "BUILT_IN"
+    if problems := find_problems(release):
+        return (
+            f"an invalid release ({problems[0]})"
+            if isinstance(release, dict)
+            else short_repr(release)
+        )
+    trial = f" and v{release['next']['version']} for {release['share']}%" if release["next"] else ""
+    return f"the release by {release['by']} with stable v{release['stable']['version']}{trial}"
+
+
+async def _start_during_outage(scenario: ClientScenario) -> None:
+    for server in scenario.fleet.cluster.servers:
+        await scenario.fleet.cluster.crash(server.name)
+    scenario.step("no server is up; the service starts for the first time")
+    scenario.service.start()
+    scenario.expect_release("no_built_in_default")
+    await scenario.run_for(2)
+    scenario.expect_release("no_built_in_default")
+    scenario.step("the servers start")
+    for server in scenario.fleet.cluster.servers:
+        await scenario.fleet.cluster.restart(server.name)
+    scenario.expected = make_release(V1, by="bootstrap")
+    await scenario.run_for(2 * UPDATE_SECONDS)
+    scenario.expect_release("misses_release")
+
+
+async def _publish_releases(scenario: ClientScenario) -> None:
+    scenario.step("a new release")
+    await scenario.publish(make_release(V1, V2, 100, by="ann"))
+    await scenario.run_for(UPDATE_SECONDS)
+    scenario.expect_release("misses_release")
+    for description, value in INVALID_VALUES.items():
+        scenario.step(f"an operator puts {description}")
+        await scenario.fleet.kv.put(KEY, value)
+        await scenario.run_for(UPDATE_SECONDS)
+        scenario.expect_release("accepts_invalid_release")
+    scenario.step("a valid release, then no changes for 8 s")
+    await scenario.publish(make_release(V2, by="ann"))
+    await scenario.run_for(UPDATE_SECONDS)
+    scenario.expect_release("misses_release")
+    await scenario.run_for(PARTITION_SECONDS)
+    scenario.expect_age("age_since_last_change", 0, UPDATE_SECONDS)
+
+
+async def _partition_zone(scenario: ClientScenario) -> None:
+    scenario.step("zone c and its server are partitioned for 8 s")
+    await scenario.fleet.partition_zone(NAME[0])
+    await scenario.run_for(PARTITION_SECONDS)
+    scenario.expect_release("no_built_in_default")
+    scenario.expect_age(
+        "age_reset_without_reply", PARTITION_SECONDS - 0.5, PARTITION_SECONDS + UPDATE_SECONDS
+    )
+    scenario.step("the service restarts and keeps only its disk")
+    await scenario.service.restart()
+    scenario.expect_release("release_not_persisted")
+    scenario.expect_age(
+        "age_reset_on_restart", PARTITION_SECONDS - 0.5, PARTITION_SECONDS + UPDATE_SECONDS
+    )
+    scenario.step("the partition heals")
+    await scenario.fleet.heal()
+    await scenario.run_for(2 * UPDATE_SECONDS)
+    scenario.expect_release("misses_release")
+    scenario.expect_age("age_since_last_change", 0, UPDATE_SECONDS)
+
+
+async def _serve_stale_reads(scenario: ClientScenario) -> None:
+    """Serve the client stale reads, with direct gets enabled as the nats CLI does.
+
+    Opening a bucket needs the leader, so it fails on a partitioned server. The service therefore
+    gets a handle that was opened before the partition.
+    """
+    fleet = scenario.fleet
+    js = fleet.kv._js
+    config = (await js.stream_info(f"KV_{BUCKET}")).config
+    await js.update_stream(config.evolve(allow_direct=True, metadata={"kvcore.reads": "any"}))
+    current_kv, stale_kv = [
+        await (await fleet.connect("opened", home)).jetstream(timeout=1).key_value(BUCKET)
+        for home in ("n1", "n3")
+    ]
+    scenario.step("n3 is partitioned; the service restarts and connects to n1")
+    await fleet.cluster.partition(["n3"])
+    scenario.service.next_bucket = current_kv
+    await scenario.service.restart()
+    await scenario.run_for(UPDATE_SECONDS)
+    await scenario.publish(make_release(V1, by="bo"))
+    await scenario.run_for(UPDATE_SECONDS)
+    scenario.expect_release("misses_release")
+    scenario.step("it restarts again, and reaches n3, which has an older release")
+    scenario.service.next_bucket = stale_kv
+    await scenario.service.restart()
+    scenario.expect_release("release_not_persisted")
+    await scenario.run_for(UPDATE_SECONDS)
+    scenario.expect_release("applies_stale_release")
+    scenario.expect_age("age_reset_by_stale_reply", UPDATE_SECONDS - 0.5, 3 * UPDATE_SECONDS)
+    # A watch cannot start on n3, so a client that watches first has not read from it yet.
+    scenario.step("it restarts again; watches reach n1, but n3 answers gets")
+    current_kv.get = stale_kv.get
+    scenario.service.next_bucket = current_kv
+    await scenario.service.restart()
+    await scenario.run_for(UPDATE_SECONDS)
+    scenario.expect_release("applies_stale_release")
+
+
+PHASES = (_start_during_outage, _publish_releases, _partition_zone, _serve_stale_reads)
+
+
+@exercise(
+    "16b",
+    names=("ConfigClient",),
+    seeds=1,
+    hints=(
+        "Suppose the service starts while every server is down. Which release does it run, and where does that come from?",
+        "Persist the release, its revision, and the time that a server last confirmed it. get and age read only these, and never block.",
+        "follow: loop: kv = await connect(); each second entry = await kv.get(KEY); if json.loads(entry.value) has no problems and entry.revision is not older than the one on the disk, store release, revision and clock(). On Error or ValueError sleep, and retry.",
+    ),
+    wrong={
+        "no_built_in_default": "No server is reachable, and the service has no release. Which default ships with the program?",
+        "release_not_persisted": "The service lost its release in a restart. Where could it find the release without a server?",
+        "misses_release": "The servers are up, but the service has not picked up the latest release. What is follow waiting for?",
+        "follow_exits": "follow exited, so this service will never receive another release. What ended it?",
+        "accepts_invalid_release": "This value was put by hand, bypassing the publisher. Where is the last chance to validate it?",
+        "applies_stale_release": "A lagging replica returned an older release. Which field of the entry shows that it is stale?",
+        "age_since_last_change": "Nothing changed, but a server could have confirmed the release a second ago. From when do you measure the age?",
+        "age_reset_without_reply": "No server has replied for 8 s. What confirmed that your release is still the latest?",
+        "age_reset_by_stale_reply": "This partitioned server returned an older release. Does that confirm that yours is the latest?",
+        "age_reset_on_restart": "A restart does not make the cached release fresher. Where do you store the time of the last confirmation?",
+    },
+    compare="One polls every second. The other watches for immediate updates and polls occasionally, because a silent watch could also mean an unreachable server.",
+)
+def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+    """Test the learner's client through an outage, releases, a partition and stale reads."""
+    for seed in seeds:
+        verdict = in_simulation(_check_seed, learner, seed=seed, servers=3)
+        if verdict is not None:
+            return verdict
+    return passed(
+        "handles an outage at startup, invalid values, a partition, restarts and stale reads"
+    )
+
+
+async def _check_seed(cluster: BaseCluster, learner: Any, seed: int) -> Verdict | None:
+    fleet = await Fleet.open(cluster, learner, names=())
+    scenario = ClientScenario(fleet)
+    try:
+        for phase in PHASES:
+            await phase(scenario)
+    except ClientCheckError as wrong:
+        hint, observed, required = wrong.args
+        last_step = next(reversed(scenario.step_starts))
+        return not_yet(
+            f"{last_step}: {observed}",
+            required,
+            seed=seed,
+            hint=hint,
+            trace=scenario.steps,
+            diagram=partial(scenario.draw, fleet.clock() + 1),
+        )
+    finally:
+        await scenario.service.stop()
+        await fleet.close()
+    return None
+
+
+# Solutions, which `reveal` prints.
+
+
+@solution
+class ConfigClientPolling:
+    """Poll the bucket for the latest release every second."""
+
+    def __init__(self, disk, clock):
+        self.disk, self.clock = disk, clock
+
+    def get(self):
+        return self.disk.get("release", BUILT_IN)
+
+    def age(self):
+        return self.clock() - self.disk["at"] if "at" in self.disk else None
+
+    async def follow(self, connect):
+        while True:
+            try:
+                kv = await connect()
+                while True:
+                    self.handle_entry(await kv.get(KEY))
+                    await asyncio.sleep(1)
+            except Error:
+                await asyncio.sleep(0.5)
+
+    def handle_entry(self, entry):
+        try:
+            release = json.loads(entry.value)
+        except ValueError:
+            return
+        if not find_problems(release) and entry.revision >= self.disk.get("revision", 0):
+            self.disk.update(release=release, revision=entry.revision, at=self.clock())
+
+
+@solution
+class ConfigClientWatchAndPoll:
+    """Watch for updates, and poll to confirm that the release is current."""
+
+    def __init__(self, disk, clock):
+        self.disk = disk
+        self.disk.setdefault("newest", (0, BUILT_IN))
+        self.clock = clock
+
+    def get(self):
+        return self.disk["newest"][1]
+
+    def age(self):
+        return self.clock() - self.disk["confirmed_at"] if "confirmed_at" in self.disk else None
+
+    async def follow(self, connect):
+        while True:
+            with suppress(Error):
+                kv = await connect()
+                watcher = await kv.watch(KEY)
+                while True:
+                    with suppress(TimeoutError):
+                        self.handle_entry(await watcher.updates(timeout=2))
+                        continue
+                    entry = await kv.get(KEY)
+                    self.handle_entry(entry)
+                    if entry.revision == self.disk["newest"][0]:
+                        self.disk["confirmed_at"] = self.clock()
+            await asyncio.sleep(0.5)
+
+    def handle_entry(self, entry):
+        with suppress(ValueError):
+            if entry and entry.revision > self.disk["newest"][0]:
+                release = json.loads(entry.value)
+                if not find_problems(release):
+                    self.disk["newest"] = entry.revision, release
+
+
+# Wrong answers, which test the check.
+
+
+@wrong_answer(hint="no_built_in_default")
+class ConfigClientWithoutDefault(ConfigClientPolling):
+    def get(self):
+        return self.disk.get("release")
+
+
+@wrong_answer(hint="misses_release")
+class ConfigClientWaitsForever(ConfigClientPolling):
+    async def follow(self, connect):
+        with suppress(Error):
+            self.handle_entry(await (await connect()).get(KEY))
+        await asyncio.Event().wait()
+
+
+@wrong_answer(hint="misses_release")
+class ConfigClientReadsOnlyFirstRelease(ConfigClientPolling):
+    async def follow(self, connect):
+        while "at" not in self.disk:
+            with suppress(Error):
+                self.handle_entry(await (await connect()).get(KEY))
+            await asyncio.sleep(0.5)
+        await asyncio.Event().wait()
+
+
+@wrong_answer(hint="follow_exits")
+class ConfigClientNeverReconnects(ConfigClientPolling):
+    async def follow(self, connect):
+        kv = await connect()
+        while True:
+            self.handle_entry(await kv.get(KEY))
+            await asyncio.sleep(1)
+
+
+@wrong_answer(hint="follow_exits")
+class ConfigClientCrashesOnInvalidJson(ConfigClientPolling):
+    def handle_entry(self, entry):
+        release = json.loads(entry.value)
+        if not find_problems(release) and entry.revision >= self.disk.get("revision", 0):
+            self.disk.update(release=release, revision=entry.revision, at=self.clock())
+
+
+@wrong_answer(hint="accepts_invalid_release")
+class ConfigClientSkipsValidation(ConfigClientPolling):
+    def handle_entry(self, entry):
+        with suppress(ValueError):
+            release = json.loads(entry.value)
+            if entry.revision >= self.disk.get("revision", 0):
+                self.disk.update(release=release, revision=entry.revision, at=self.clock())
+
+
+@wrong_answer(hint="release_not_persisted")
+class ConfigClientInMemory(ConfigClientPolling):
+    def __init__(self, disk, clock):
+        super().__init__({}, clock)
+
+
+@wrong_answer(hint="applies_stale_release")
+class ConfigClientAcceptsStaleReads(ConfigClientPolling):
+    def handle_entry(self, entry):
+        self.disk["revision"] = 0
+        super().handle_entry(entry)
+
+
+@wrong_answer(hint="age_since_last_change")
+class ConfigClientResetsAgeOnlyOnChange(ConfigClientPolling):
+    def handle_entry(self, entry):
+        if entry.revision != self.disk.get("revision"):
+            super().handle_entry(entry)
+
+
+@wrong_answer(hint="age_reset_without_reply")
+class ConfigClientResetsAgeWithoutReply(ConfigClientPolling):
+    async def follow(self, connect):
+        while True:
+            with suppress(Error):
+                self.disk["at"] = self.clock()
+                self.handle_entry(await (await connect()).get(KEY))
+            await asyncio.sleep(1)
+
+
+@wrong_answer(hint="age_reset_on_restart")
+class ConfigClientResetsAgeOnRestart(ConfigClientPolling):
+    def __init__(self, disk, clock):
+        super().__init__(disk, clock)
+        self.disk["at"] = clock()
+
+
+@wrong_answer(hint="age_reset_by_stale_reply")
+class ConfigClientResetsAgeOnStaleReply(ConfigClientPolling):
+    def handle_entry(self, entry):
+        super().handle_entry(entry)
+        self.disk["at"] = self.clock()
+
+
+@wrong_answer(hint="applies_stale_release")
+class ConfigClientWatchesAndAcceptsStaleReads(ConfigClientWatchAndPoll):
+    def handle_entry(self, entry):
+        self.disk["newest"] = 0, self.get()
+        super().handle_entry(entry)

@@ -1,0 +1,446 @@
+"""Exercise 16c: a staged rollout with health checks and rollback.
+
+Each seed runs one scenario on twenty simulated services. The check looks at the peak number of
+unhealthy services and at the bucket's history.
+"""
+
+import asyncio
+import itertools
+import json
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from typing import Any, cast
+
+from nats.js.kv import KeyValue
+
+from kvcore.cluster import BaseCluster
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise
+from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.structs import FrozenStruct
+from kvcore.viz.fleetview import at_most
+from kvcourse.exercises.lesson06_partitions.scenarios import entries_of
+from kvcourse.exercises.lesson16_fleet.a_publisher import publish_reads_after_rejection as publish
+from kvcourse.exercises.lesson16_fleet.b_client import (
+    ConfigClientWatchAndPoll as ConfigClient,
+)
+from kvcourse.exercises.lesson16_fleet.fleet import (
+    BAKE_SECONDS,
+    HUGE,
+    KEY,
+    LARGE,
+    V1,
+    V2,
+    V5,
+    Config,
+    Fleet,
+    Release,
+    make_release,
+    services_in_stage,
+)
+
+DONE, ROLLED_BACK, BUSY = "done", "rolled back", "busy"
+STAGES = (5, 50, 100)
+ROLLOUT_SECONDS = 120.0
+SILENT_SECONDS = 16.0
+SETTLE_SECONDS = 3.0
+RECOVERY_SECONDS = 6.0  # five to roll back, and one for the service to notice
+POLL_SECONDS = 0.1
+
+
+class RolloutScenario(FrozenStruct):
+    """Scheduled rollouts, their expected results and the allowed number of unhealthy services."""
+
+    description: str
+    rollouts: tuple[tuple[float, str, Config], ...]
+    outcomes: tuple[str, ...]
+    unhealthy: int = 0
+    silent: bool = False  # partition zone c during the rollout
+    rival: Config | None = None  # what another operator publishes during the last stage
+
+
+SCENARIOS = (
+    RolloutScenario("a good configuration", ((0, "ann", V2),), (DONE,)),
+    RolloutScenario(
+        "a configuration that fails everywhere", ((0, "ann", HUGE),), (ROLLED_BACK,), 1
+    ),
+    RolloutScenario(
+        "a configuration that fails in zone c", ((0, "ann", LARGE),), (ROLLED_BACK,), 3
+    ),
+    RolloutScenario(
+        "zone c fails while it is partitioned",
+        ((0, "ann", LARGE),),
+        (ROLLED_BACK,),
+        3,
+        silent=True,
+    ),
+    RolloutScenario("two operators at once", ((0, "ann", V2), (0, "bo", V5)), (DONE, BUSY)),
+    RolloutScenario(
+        "bo starts during ann's rollout", ((0, "ann", V2), (3, "bo", V5)), (DONE, BUSY)
+    ),
+    RolloutScenario(
+        "cy goes back to v1 during the last stage", ((0, "ann", V2),), (BUSY,), rival=V1
+    ),
+    RolloutScenario("cy promotes v2 during the last stage", ((0, "ann", V2),), (BUSY,), rival=V2),
+)
+
+
+@exercise(
+    "16c",
+    names=("rollout",),
+    seeds=len(SCENARIOS),
+    hints=(
+        "What must you know about every service in a stage before you can call the configuration good?",
+        "For 5, 50 and 100 percent: publish with your last revision, and wait until every service in the stage is healthy on the new version. If one is unhealthy or silent for too long, republish the old release. Finally, promote the configuration to `stable`.",
+        'Return "busy" if old["next"] is set or a publish returns None. For each share: revision = await publish(kv, old | {"next": config, "share": share, "by": by}, revision). Poll health() until all of services_in_stage(share) are (config["version"], "healthy"). On "unhealthy" or after 10 s, publish old.',
+    ),
+    wrong={
+        "skips_canary": "Many services received it at once and failed together. Which one should have tried it first?",
+        "advances_too_early": "The next stage began before a failure could show. What does health() report for a service that just switched versions?",
+        "treats_silence_as_healthy": "Zone c was silent. What did you know of its services when the next stage began?",
+        "rolls_back_late": "A service had already reported that it was unhealthy. What was your rollout still waiting for?",
+        "no_rollback": "The configuration is bad, but the bucket still tells some services to run it. What must you publish?",
+        "trial_never_promoted": "Every service runs the new configuration, but it is still `next`. What will they run when another rollout starts?",
+        "erases_history": "Entries are missing from the history. A client that has seen revision 5 ignores older ones. How does it learn of the rollback?",
+        "ignores_concurrent_rollout": "Your rollout interleaved with another one. How can you detect that before you start, and at each stage?",
+        "ignores_final_rejection": 'You returned "done", but Cy published during your last stage. What did your last publish return?',
+        "wrong_return_value": 'Return "done", "rolled back" or "busy", according to the outcome.',
+    },
+    compare="One loops over the stages. The other is a control loop that adjusts its last release. Both use compare-and-set at every step, so they detect concurrent operators.",
+)
+def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+    """Test the learner's `rollout` on a simulated fleet, with one scenario per seed."""
+    count = 0
+    for seed in seeds:
+        scenario = SCENARIOS[(seed - 1) % len(SCENARIOS)]
+        verdict = in_simulation(_check_seed, learner, scenario, seed=seed)
+        if verdict is not None:
+            return verdict
+        count += 1
+    return passed(
+        f"{count} scenarios, with bad configurations, a partition and concurrent operators"
+    )
+
+
+async def _check_seed(
+    cluster: BaseCluster, learner: Any, scenario: RolloutScenario, seed: int
+) -> Verdict | None:
+    fleet = await Fleet.open(cluster, ConfigClient)
+    running = [
+        asyncio.ensure_future(_roll_out(fleet, learner, *plan)) for plan in scenario.rollouts
+    ]
+    if scenario.silent:
+        await asyncio.sleep(2)
+        with fleet.fault("zone c is partitioned"):
+            await fleet.partition_zone("c")
+            await asyncio.sleep(SILENT_SECONDS)
+            await fleet.heal()
+    if scenario.rival:
+        await _publish_by_hand(fleet, scenario.rival, running[0])
+    results = await asyncio.gather(*running)
+    await asyncio.sleep(SETTLE_SECONDS)
+    runs = {name: service.runs for name, service in fleet.services.items()}
+    unhealthy = at_most(runs, fleet.clock()).get("unhealthy", 0)
+    log = await entries_of(fleet.kv, KEY)
+    await fleet.close()
+    releases = [json.loads(entry.value or b"null") for entry in log]
+    is_history_intact = [entry.revision for entry in log] == list(range(1, len(log) + 1))
+    is_history_intact = is_history_intact and None not in releases
+    hint = (
+        _diagnose(scenario, results, unhealthy, releases) if is_history_intact else "erases_history"
+    )
+    hint = hint or ("advances_too_early" if _advanced_too_early(log) else "")
+    required = f"{' and '.join(scenario.outcomes)}; at most {scenario.unhealthy} unhealthy; all converge on one version"
+    if not hint and not scenario.silent and _recovered_too_late(fleet):
+        hint, required = "rolls_back_late", "a rollback within 5 s of the first unhealthy report"
+    if not hint:
+        return None
+    outcomes = ", ".join(
+        f"{by}: {short_repr(result)}"
+        for (_, by, _), result in zip(scenario.rollouts, results, strict=True)
+    )
+    return not_yet(
+        f"{scenario.description}. {outcomes}. Peak unhealthy: {unhealthy}. The bucket: {(await fleet.list_releases())[-1][1]}",
+        required,
+        seed=seed,
+        hint=hint,
+        trace=[f"{scenario.description}. {outcomes}", *await fleet.format_timeline()],
+        diagram=await fleet.prepare_picture(scenario.description),
+    )
+
+
+async def _publish_by_hand(fleet: Fleet, config: Config, running: "asyncio.Future[object]") -> None:
+    """Publish `config` as soon as the rollout reaches 100 percent."""
+    while not running.done():
+        entry = await fleet.kv.get(KEY)
+        if json.loads(entry.value or b"{}").get("share") == STAGES[-1]:
+            await publish(fleet.kv, make_release(config, by="cy"), entry.revision)
+            return
+        await asyncio.sleep(POLL_SECONDS)
+
+
+def _advanced_too_early(log: Sequence[KeyValue.Entry]) -> bool:
+    """Return whether a stage ended before a bad configuration could fail."""
+    for before, after in itertools.pairwise(log):
+        last, current = json.loads(before.value or b"{}"), json.loads(after.value or b"{}")
+        if current["by"] == "cy":
+            continue  # not the learner's release
+        if last["next"] and (current["share"] > last["share"] or current["stable"] == last["next"]):
+            lasted = cast("datetime", after.created) - cast("datetime", before.created)
+            if lasted.total_seconds() < BAKE_SECONDS:
+                return True
+    return False
+
+
+def _recovered_too_late(fleet: Fleet) -> bool:
+    return any(
+        run.state == "unhealthy" and following.since - run.since > RECOVERY_SECONDS
+        for service in fleet.services.values()
+        for run, following in itertools.pairwise(service.runs)
+    )
+
+
+async def _roll_out(fleet: Fleet, learner: Any, wait: float, by: str, config: Config) -> Any:
+    kv = await fleet.operator(by)
+    await asyncio.sleep(wait)
+    args = (kv, publish, fleet.health, dict(config), by)
+    return await call_answer(learner, *args, seconds=ROLLOUT_SECONDS)
+
+
+def _diagnose(
+    scenario: RolloutScenario, results: list[object], unhealthy: int, releases: list[Release]
+) -> str:
+    """Return the hint key for an incorrect rollout, or "" if it was correct."""
+    if unhealthy > scenario.unhealthy:
+        first = next(
+            published for published in releases if published["next"] or published["stable"] != V1
+        )
+        if first["share"] != STAGES[0]:
+            return "skips_canary"
+        return "treats_silence_as_healthy" if scenario.silent else "advances_too_early"
+    if any(result not in (DONE, ROLLED_BACK, BUSY) for result in results):
+        return "wrong_return_value"
+    if scenario.rival and results == [DONE]:
+        return "ignores_final_rejection"
+    outcomes = list(scenario.outcomes)
+    if len(outcomes) > 1 and results != outcomes:
+        is_simultaneous = scenario.rollouts[0][0] == scenario.rollouts[1][0]
+        if not is_simultaneous or sorted(map(str, results)) != sorted(outcomes):
+            return "ignores_concurrent_rollout"
+    promoted = [
+        config
+        for (_, _, config), result in zip(scenario.rollouts, results, strict=True)
+        if result == DONE
+    ]
+    last = releases[-1]
+    if last["next"] or last["stable"] != (promoted[0] if promoted else scenario.rival or V1):
+        return "trial_never_promoted" if DONE in outcomes else "no_rollback"
+    return "" if len(outcomes) > 1 or results == outcomes else "wrong_return_value"
+
+
+# Solutions, which `reveal` prints.
+
+
+async def _wait_until_healthy(health, version, names):
+    """Return True once all are healthy, or False on a failure or after 10 s."""
+    for _ in range(10):
+        await asyncio.sleep(1)
+        reports = health()
+        states = {reports.get(name) for name in names}
+        if states == {(version, "healthy")}:
+            return True
+        if (version, "unhealthy") in states:
+            return False
+    return False
+
+
+@solution
+async def rollout_stage_by_stage(kv, publish, health, config, by):
+    """Loop over the stages, and roll back if one fails."""
+    entry = await kv.get(KEY)
+    old, revision = json.loads(entry.value) | {"by": by}, entry.revision
+    if old["next"]:
+        return "busy"
+    for share in (5, 50, 100):
+        revision = await publish(kv, old | {"next": config, "share": share}, revision)
+        if revision is None:
+            return "busy"
+        if not await _wait_until_healthy(health, config["version"], services_in_stage(share)):
+            return "rolled back" if await publish(kv, old, revision) else "busy"
+    return "done" if await publish(kv, old | {"stable": config}, revision) else "busy"
+
+
+@solution
+async def rollout_control_loop(kv, publish, health, config, by):
+    """Run a control loop that advances, rolls back or waits."""
+    entry = await kv.get(KEY)
+    current, revision = json.loads(entry.value), entry.revision
+    if current["next"] is not None:
+        return "busy"
+    stable, version, polls = current["stable"], config["version"], 0
+    next_share = {0: 5, 5: 50, 50: 100, 100: 0}
+    while True:
+        statuses = health()
+        reports = [statuses.get(name) for name in services_in_stage(current["share"])]
+        is_bad = polls > 20 or (version, "unhealthy") in reports
+        if is_bad or all(report == (version, "healthy") for report in reports):
+            share, polls = 0 if is_bad else next_share[current["share"]], 0
+            if current["share"] == 100 and not is_bad:
+                stable = config
+            current = {
+                "stable": stable,
+                "next": config if share else None,
+                "share": share,
+                "by": by,
+            }
+            revision = await publish(kv, current, revision)
+            if not revision:
+                return "busy"
+            if not share:
+                return "rolled back" if is_bad else "done"
+        polls += 1
+        await asyncio.sleep(0.5)
+
+
+# Wrong answers, which test the check.
+
+
+async def _run_stages(  # a correct rollout whose steps can be disabled
+    kv,
+    publish,
+    health,
+    config,
+    by,
+    *,
+    shares=(5, 50, 100),
+    is_healthy=_wait_until_healthy,
+    checks_busy=True,
+    rolls_back=True,
+):
+    entry = await kv.get(KEY)
+    old, revision = json.loads(entry.value) | {"by": by}, entry.revision
+    if old["next"] and checks_busy:
+        return "busy"
+    old |= {"next": None, "share": 0}
+    for share in shares:
+        revision = await publish(kv, old | {"next": config, "share": share}, revision)
+        if revision is None:
+            return "busy"
+        if not await is_healthy(health, config["version"], services_in_stage(share)):
+            return "rolled back" if not rolls_back or await publish(kv, old, revision) else "busy"
+    return "done" if await publish(kv, old | {"stable": config}, revision) else "busy"
+
+
+@wrong_answer(hint="skips_canary")
+async def rollout_to_all_at_once(kv, publish, health, config, by):
+    entry = await kv.get(KEY)
+    old = json.loads(entry.value) | {"by": by}
+    new = await publish(kv, old | {"stable": config}, entry.revision)
+    if not new or await _wait_until_healthy(health, config["version"], services_in_stage(100)):
+        return "done" if new else "busy"
+    return "rolled back" if await publish(kv, old, new) else "busy"
+
+
+@wrong_answer(hint="skips_canary")
+async def rollout_skips_canary(*args):
+    return await _run_stages(*args, shares=(50, 100))
+
+
+@wrong_answer(hint="advances_too_early")
+async def rollout_skips_bake_time(*args):
+    async def is_healthy(health, version, names):
+        await asyncio.sleep(0.5)
+        return all(name in health() and health()[name][1] != "unhealthy" for name in names)
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="treats_silence_as_healthy")
+async def rollout_ignores_silent_services(*args):
+    async def is_healthy(health, version, names):
+        reachable = [name for name in names if name in health()]
+        return await _wait_until_healthy(health, version, reachable)
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="treats_silence_as_healthy")
+async def rollout_looks_once_for_failures(*args):
+    async def is_healthy(health, version, names):
+        await asyncio.sleep(4)
+        return all(state != "unhealthy" for _, state in health().values())
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="no_rollback")
+async def rollout_without_rollback(*args):
+    return await _run_stages(*args, rolls_back=False)
+
+
+@wrong_answer(hint="trial_never_promoted")
+async def rollout_never_promotes(kv, publish, health, config, by):
+    async def publish_without_promoting(kv, published, revision):
+        is_last = published["stable"] == config
+        return revision if is_last else await publish(kv, published, revision)
+
+    return await _run_stages(kv, publish_without_promoting, health, config, by)
+
+
+@wrong_answer(hint="erases_history")
+async def rollout_purges_history_on_rollback(kv, publish, health, config, by):
+    before = (await kv.get(KEY)).value
+    result = await _run_stages(kv, publish, health, config, by)
+    if result == "rolled back":
+        await kv.purge(KEY)
+        await kv.put(KEY, before)
+    return result
+
+
+@wrong_answer(hint="ignores_concurrent_rollout")
+async def rollout_skips_busy_check(*args):
+    return await _run_stages(*args, checks_busy=False)
+
+
+@wrong_answer(hint="ignores_concurrent_rollout")
+async def rollout_overwrites_latest(kv, publish, health, config, by):
+    async def publish_over_latest(kv, published, _revision):
+        return await publish(kv, published, (await kv.get(KEY)).revision)
+
+    return await _run_stages(kv, publish_over_latest, health, config, by, checks_busy=False)
+
+
+@wrong_answer(hint="wrong_return_value")
+async def rollout_returns_bool(*args):
+    return await _run_stages(*args) == "done"
+
+
+@wrong_answer(hint="advances_too_early")
+async def rollout_treats_new_as_healthy(*args):
+    async def is_healthy(health, version, names):
+        states = set()
+        while not states or states - {(version, "new"), (version, "healthy")}:
+            await asyncio.sleep(1)
+            states = {health().get(name) for name in names}
+            if (version, "unhealthy") in states:
+                return False
+        return True
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="ignores_final_rejection")
+async def rollout_ignores_final_rejection(kv, publish, health, config, by):
+    result = await _run_stages(kv, publish, health, config, by)
+    newest = json.loads((await kv.get(KEY)).value)
+    return "done" if result == "busy" and newest["by"] != by and newest["next"] is None else result
+
+
+@wrong_answer(hint="rolls_back_late")
+async def rollout_waits_out_failures(*args):
+    async def is_healthy(health, version, names):
+        await asyncio.sleep(10)
+        return all(health().get(name) == (version, "healthy") for name in names)
+
+    return await _run_stages(*args, is_healthy=is_healthy)

@@ -1,0 +1,164 @@
+"""Exercise 16d: run the publisher, client and rollout together under faults.
+
+The default seeds cover each kind of day. No day exposes every mistake, so each component must also
+pass its own check.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from kvcore.lab.checks import sandbox
+from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.exercise import exercise, grade
+from kvcore.lab.checks.feedback import CheckResult, Verdict, VerdictStatus, not_yet, passed, unknown
+from kvcourse.exercises.lesson16_fleet.a_publisher import (
+    publish_overlooks_own_write,
+    publish_reads_after_rejection,
+    publish_reads_before_attempt,
+)
+from kvcourse.exercises.lesson16_fleet.b_client import (
+    ConfigClientNeverReconnects,
+    ConfigClientPolling,
+    ConfigClientSkipsValidation,
+    ConfigClientWatchAndPoll,
+    ConfigClientWithoutDefault,
+)
+from kvcourse.exercises.lesson16_fleet.c_rollout import (
+    rollout_control_loop,
+    rollout_skips_bake_time,
+    rollout_stage_by_stage,
+)
+from kvcourse.exercises.lesson16_fleet.fleet import BUILT_IN
+from kvcourse.exercises.lesson16_fleet.game_day import DAYS, GameDayResult, run_game_day
+
+COMPONENT_EXERCISES = {"publish": "16a", "client": "16b", "rollout": "16c"}
+
+
+@exercise(
+    "16d",
+    names=("components",),
+    seeds=len(DAYS),
+    hints=(
+        "Does each component pass its own check? If so, read the trace from the end: which line should not be there, and what caused it?",
+        "If a service runs the wrong release, check ConfigClient. If too many are unhealthy, check rollout. If a trial is abandoned, check publish and how rollout uses its result.",
+        'components = {"publish": publish, "client": ConfigClient, "rollout": rollout}, each without parentheses: the check calls them.',
+    ),
+    wrong={
+        "component_fails": "These days did not expose the mistake, but another day could. What does the component's own check report?",
+        "no_built_in_default": "A service had no release. When can get() be called before any server has replied?",
+        "reverts_when_isolated": "A partitioned service reverted to an older release. Is an unconfirmed release worse than its predecessor?",
+        "spreads_bad_release": "The bad release spread beyond the first failing stage. What did rollout accept as healthy?",
+        "abandons_trial": "An operator gave up and left the trial in the bucket. Which reply was lost, and how did publish handle that?",
+        "never_catches_up": "The faults are over, but this service has not converged. Is its follow still running?",
+    },
+    compare="In one solution the services poll every second. In the other they watch, which delivers updates sooner with fewer messages.",
+)
+def check(components: Any, seeds: Collection[int]) -> Verdict:
+    """Run one game day per seed, and then each component's own check."""
+    if not isinstance(components, Mapping) or components.keys() != COMPONENT_EXERCISES.keys():
+        return not_yet("components has the wrong keys", "publish, client and rollout")
+    if not isinstance(components["client"], type):
+        return not_yet("client is an instance", "the class itself, without parentheses")
+    if not seeds:
+        return unknown("no day was run", more='check("16d", components)')
+    days = _run_days(components, seeds)
+    failures = _check_components(components)
+    # A rollout that does nothing survives every day, so days count only if the components pass.
+    passed_days = 0 if failures else sum(day.problem is None for day in days)
+    score = len(components) - len(failures) + passed_days, len(components) + len(seeds)
+    day = days[-1]
+    if day.problem is not None:
+        hint, observed, required = day.problem
+        return not_yet(
+            observed,
+            required,
+            seed=day.seed,
+            hint=hint,
+            trace=day.trace,
+            diagram=day.draw,
+            score=score,
+        )
+    if not failures:
+        return passed(
+            f"{len(days)} of {len(days)} days, and each component's own check", diagram=day.draw
+        )
+    failure = failures[0]
+    if failure.verdict.status is not VerdictStatus.NOT_YET:
+        return failure.verdict
+    return not_yet(
+        f"{failure.names[0]} fails {failure.id}: {failure.verdict.observed}",
+        f'check("{failure.id}", {failure.names[0]}) passes',
+        hint="component_fails",
+        trace=failure.verdict.trace,
+        diagram=day.draw,
+        score=score,
+    )
+
+
+def _run_days(components: Mapping[str, Any], seeds: Collection[int]) -> list[GameDayResult]:
+    """Run game days up to and including the first that fails."""
+    days: list[GameDayResult] = []
+    with sandbox.track_progress(lambda: f"{len(days)} of {len(seeds)} days"):
+        for seed in seeds:
+            days.append(run_game_day(components, seed))
+            if days[-1].problem is not None:
+                break
+    return days
+
+
+def _check_components(components: Mapping[str, Any]) -> list[CheckResult]:
+    """Return the results of the components that do not pass their own exercise."""
+    results: list[CheckResult] = []
+    with sandbox.track_progress(lambda: f"{len(results)} of {len(components)} components"):
+        for name, exercise_id in COMPONENT_EXERCISES.items():
+            results.append(grade(exercise_id, (components[name],)))
+    return [result for result in results if not result]
+
+
+# Solutions, which `reveal` prints.
+
+components_with_watch = solution(
+    {
+        "publish": publish_reads_after_rejection,
+        "client": ConfigClientWatchAndPoll,
+        "rollout": rollout_stage_by_stage,
+    }
+)
+
+components_with_polling = solution(
+    {
+        "publish": publish_reads_before_attempt,
+        "client": ConfigClientPolling,
+        "rollout": rollout_control_loop,
+    }
+)
+
+
+# Wrong answers, which test the check.
+
+
+class DefaultWhenIsolated(ConfigClientWatchAndPoll):
+    """A client that reverts to the built-in release after 3 s without a reply."""
+
+    def get(self):
+        return super().get() if (self.age() or 0) < 3 else BUILT_IN
+
+
+components_no_release_at_first = wrong_answer(
+    components_with_watch | {"client": ConfigClientWithoutDefault}, hint="no_built_in_default"
+)
+components_reverts_when_isolated = wrong_answer(
+    components_with_watch | {"client": DefaultWhenIsolated}, hint="reverts_when_isolated"
+)
+components_skips_bake_time = wrong_answer(
+    components_with_watch | {"rollout": rollout_skips_bake_time}, hint="spreads_bad_release"
+)
+components_mishandles_lost_ack = wrong_answer(
+    components_with_watch | {"publish": publish_overlooks_own_write}, hint="abandons_trial"
+)
+components_one_connection = wrong_answer(
+    components_with_watch | {"client": ConfigClientNeverReconnects}, hint="never_catches_up"
+)
+components_skips_validation = wrong_answer(
+    components_with_watch | {"client": ConfigClientSkipsValidation}, hint="component_fails"
+)
