@@ -71,6 +71,14 @@ def pytest_collection() -> Iterator[None]:
         gc.enable()
 
 
+@pytest.fixture
+def paused_gc() -> Iterator[None]:
+    """Disable the garbage collector, because one full collection can exceed a short CPU limit."""
+    gc.disable()
+    yield
+    gc.enable()
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Count repeats as soak tests. Give a file's tests one process, except for slow ones."""

@@ -127,6 +127,7 @@ class NeverEnds(SmallRaft):
             pass
 
 
+@pytest.mark.usefixtures("paused_gc")
 def test_infinite_loop_stops_server_and_reports_line(monkeypatch):
     monkeypatch.setattr(process, "LIMIT_SECONDS", 0.1)
     outcome = fault_run(0, FaultRunConfig(consensus=NeverEnds))

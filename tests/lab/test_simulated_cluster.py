@@ -126,6 +126,7 @@ def loop_forever(*_given):
         (loop_forever, "still running after"),
     ],
 )
+@pytest.mark.usefixtures("paused_gc")
 def test_failing_rule_crashes_server_and_is_reported_once(rule, text, monkeypatch):
     monkeypatch.setattr("kvcore.sim.hosts.process.LIMIT_SECONDS", 0.1)
     errors = []
@@ -216,7 +217,7 @@ def test_closed_cluster_error_explains_how_to_reopen():
     async def main():
         left = Cluster.sim(seed=1)
         Cluster.sim(seed=2)
-        with pytest.raises(NotSupportedError, match=r"closed: .*Cluster\.open"):
+        with pytest.raises(NotSupportedError, match=r"closed: .*Rerun the cell"):
             await left.connect()
 
     run(main)
