@@ -28,7 +28,14 @@ ACCOUNTS = ("ann", "bo")
 ACK_WAIT_SECONDS = 2
 ROUNDS_COUNT = 6
 PAUSE_SECONDS = 3  # long enough for the other worker to handle the same message
-FAULT_WEIGHTS = {"": 13, "kill": 2, "store, kill": 2, "pause": 3, "timeout": 1, "store, timeout": 1}
+FAULT_WEIGHTS = {  # by the faults before and after a write
+    ("", ""): 13,
+    ("kill", ""): 2,
+    ("", "kill"): 2,
+    ("pause", ""): 3,
+    ("timeout", ""): 1,
+    ("", "timeout"): 1,
+}
 RECOVERY_SECONDS = 90
 _MAX_DELIVERIES = 60  # per round
 _TRACE_LINES = 60
@@ -129,32 +136,32 @@ class Workers:
         js = nc.jetstream(timeout=1)
         kv = await js.key_value("accounts")
         subscription = await js.pull_subscribe_bind("billing", stream="PAYMENTS")
-        subscription.fetch = partial(self._fetch, subscription.fetch)
-        js.publish = partial(self._write, js.publish)  # which every write of `kv` calls
-        nc.publish = partial(self._publish, nc.publish)  # which acks call
+        subscription.fetch = partial(self._fetch_and_log, subscription.fetch)
+        js.publish = partial(self._write_with_faults, js.publish)  # `kv` writes through it
+        nc.publish = partial(self._publish_and_log_acks, nc.publish)
         if inspect.isawaitable(call := self._run_worker(subscription, kv)):
             await call
 
-    async def _fetch(self, fetch: Callable[..., Any], *args: Any, **options: Any) -> Any:
+    async def _fetch_and_log(self, fetch: Callable[..., Any], *args: Any, **options: Any) -> Any:
         messages = await fetch(*args, **options)
         for message in messages:
             number, delivery = message.metadata.sequence.stream, message.metadata.num_delivered
             self._sim.log(f"receives #{number} {message.data.decode()}, delivery {delivery}")
         return messages
 
-    async def _publish(
+    async def _publish_and_log_acks(
         self, publish: Callable[..., Any], subject: str, *args: Any, **options: Any
     ) -> None:
         if subject.startswith("$JS.ACK.") and not any(args):  # `nak` and `term` have a payload
             self._sim.log(f"acks #{subject.split('.')[5]}")
         await publish(subject, *args, **options)
 
-    async def _write(
+    async def _write_with_faults(
         self, publish: Callable[..., Any], subject: str, value: bytes = b"", **options: Any
     ) -> Any:
         write = f"{subject.removeprefix('$KV.accounts.')} = {short_repr(value, 70)}"
-        [fault] = self._rng.choices(list(FAULT_WEIGHTS), list(FAULT_WEIGHTS.values()))
-        await self._inject(fault, f"before it writes {write}")
+        [(before, after)] = self._rng.choices(list(FAULT_WEIGHTS), list(FAULT_WEIGHTS.values()))
+        await self._inject(before, f"before it writes {write}")
         try:
             ack = await publish(subject, value, **options)
         except APIError as error:
@@ -163,7 +170,7 @@ class Workers:
             raise
         self.write_count += 1
         self._sim.log(f"writes {write}")
-        await self._inject(fault.partition("store, ")[2], "although the write is stored")
+        await self._inject(after, "although the write is stored")
         return ack
 
     async def _inject(self, fault: str, when: str) -> None:
@@ -199,9 +206,10 @@ class Bank:
         await js.add_consumer("PAYMENTS", config)
 
     async def run_round(self) -> None:
-        """Send four payments, which often are equal, and raise PaymentError unless all is well."""
-        self._sim.log(f"{_ROUND_MARK}; the balances so far: {dict(self._totals)}")
+        """Send four payments, and raise PaymentError unless each is acked and credited once."""
+        self._sim.log(f"{_ROUND_MARK}; the balances so far: {self._totals}")
         for _ in range(4):
+            # With only two amounts, equal payments are common.
             name, amount = self._rng.choice(ACCOUNTS), self._rng.choice((7, 30))
             self._totals[name] += amount
             await self._js.publish(
