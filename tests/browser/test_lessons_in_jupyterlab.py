@@ -12,7 +12,7 @@ import pytest
 
 from kvcore.lessons import locate, notebooks, number
 from tests.browser.interactions import LESSONS, Click, Controls, Prediction, Rerun, has_own_controls
-from tests.support.require import mark_needs, require_for
+from tests.support.require import choose_docker_marks, require_for
 from tests.support.wait import PAGE_S
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]  # one JupyterLab
@@ -28,7 +28,7 @@ def list_runs():
     """Every CI run has the lessons with controls of their own, in the light theme."""
     for path in notebooks():
         row = LESSONS.get(number(path))
-        if mark_needs(path):
+        if choose_docker_marks(path):
             continue  # each new Docker network aborts the requests of every running Chromium
         if row is None or has_own_controls(row):
             yield pytest.param(path, ["light"], id=f"{path.stem}-light")

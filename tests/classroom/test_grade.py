@@ -14,7 +14,7 @@ from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
 from tests.support.grading import solve
-from tests.support.require import mark_needs
+from tests.support.require import choose_docker_marks
 from tests.support.wait import eventually
 
 LESSON = find_lesson("b1")
@@ -141,7 +141,8 @@ def has_exited(pid):
 
 @pytest.mark.soak
 @pytest.mark.parametrize(
-    "lesson", [pytest.param(path, id=number(path), marks=mark_needs(path)) for path in lessons()]
+    "lesson",
+    [pytest.param(path, id=number(path), marks=choose_docker_marks(path)) for path in lessons()],
 )
 def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
     monkeypatch.setenv("KVCOURSE_TIMEOUT_FACTOR", "10")

@@ -7,10 +7,11 @@ from kvcore.lessons import number
 from tests.lessons.test_structure import NOTEBOOKS
 from tests.support import grading
 from tests.support.notebook import differences, join_outputs, run
-from tests.support.require import mark_needs, require_for
+from tests.support.require import choose_docker_marks, require_for
 
 each_lesson = pytest.mark.parametrize(
-    "lesson", [pytest.param(path, id=path.stem, marks=mark_needs(path)) for path in NOTEBOOKS]
+    "lesson",
+    [pytest.param(path, id=path.stem, marks=choose_docker_marks(path)) for path in NOTEBOOKS],
 )
 
 

@@ -105,7 +105,7 @@ def require(need: str) -> None:
     skip_or_fail(need, f"needs {need}: {', '.join(absent)} not found")
 
 
-def mark_needs(notebook: Path) -> list[pytest.MarkDecorator]:
+def choose_docker_marks(notebook: Path) -> list[pytest.MarkDecorator]:
     """Return the marks of a test that runs a lesson with containers."""
     return [pytest.mark.docker, pytest.mark.serial] if "needs-docker" in read_tags(notebook) else []
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvcore.lessons import notebooks, number
-from tests.support.require import mark_needs, read_tags
+from tests.support.require import choose_docker_marks, read_tags
 
 
 def seeds(quick: int, *, slow: int = 0, repeat: int = 0, soak: int = 0) -> list:
@@ -37,6 +37,6 @@ def sample_notebooks(*numbers: str, serial_if_real: bool = False) -> list:
     def choose_marks(path: Path) -> list[pytest.MarkDecorator]:
         repeat = [] if number(path) in numbers else [pytest.mark.repeat]
         is_serial = serial_if_real and read_tags(path)
-        return [*repeat, pytest.mark.serial, *mark_needs(path)] if is_serial else repeat
+        return [*repeat, pytest.mark.serial, *choose_docker_marks(path)] if is_serial else repeat
 
     return [pytest.param(path, id=path.stem, marks=choose_marks(path)) for path in notebooks()]
