@@ -14,8 +14,14 @@ import nbformat
 from kvcore import lessons as course
 from scripts.outputs import create_client
 from tests.support import grading
+from tests.support.require import read_tags
 
-NOTEBOOKS = {course.number(path): path for path in course.lessons()}
+# The lessons that need Docker or nats-server mostly wait for those programs.
+NOTEBOOKS = {
+    course.number(path): path
+    for path in course.lessons()
+    if not any(tag.startswith("needs-") for tag in read_tags(path))
+}
 
 
 def time_cells(path: Path) -> Iterator[tuple[str, float]]:
