@@ -12,9 +12,7 @@ from kvcore.lab.checks import answers
 def write_exercise(tmp_path, monkeypatch):
     def write(source, *names):
         path = tmp_path / "a_example.py"
-        path.write_text(
-            f"from kvcore.lab.checks.answers import solution, wrong_answer\n{source}", "utf-8"
-        )
+        path.write_text(f"from kvcore.lab.checks.answers import solution\n{source}", "utf-8")
         module = SimpleNamespace(**runpy.run_path(str(path)), check=SimpleNamespace(names=names))
         monkeypatch.setattr(answers, "import_exercise", lambda _: module)
 
@@ -37,25 +35,12 @@ def test_source_has_notebook_names_and_no_markers(write_exercise, marked, printe
     assert [answer.source for answer in answers.right_answers("90a")] == [printed + "\n"]
 
 
-def test_wrong_answer_can_build_on_a_solution(write_exercise):
-    write_exercise("good = solution(1)\nbad = wrong_answer(good + 1, hint='off_by_one')", "x")
-    (answer,) = answers.wrong_answers("90a")
-    assert (answer.parts, answer.hint) == ({"x": 2}, "off_by_one")
-
-
-@pytest.mark.parametrize(
-    ("first", "second", "error"),
-    [
-        ("hint='h'", "hint='h'", "needs `part`"),
-        ("hint='h', part='x'", "hint='h', part='x'", "twice"),
-        ("hint='h', part='x'", "hint='other', part='y'", "different hints"),
-    ],
-)
-def test_rejects_inconsistent_parts(write_exercise, first, second, error):
-    template = "{} = wrong_answer(1, approach='both', {})\n"
-    write_exercise(template.format("a", first) + template.format("b", second), "x", "y")
+@pytest.mark.parametrize(("part", "error"), [("", "needs `part`"), ("x", "twice")])
+def test_rejects_inconsistent_parts(write_exercise, part, error):
+    marked = f"solution(1, approach='both', part={part!r})"
+    write_exercise(f"a = {marked}\nb = {marked}", "x", "y")
     with pytest.raises(ValueError, match=error):
-        answers.wrong_answers("90a")
+        answers.right_answers("90a")
 
 
 def test_rejects_incomplete_solution(write_exercise):

@@ -6,10 +6,15 @@ import pytest
 from msgspec.structs import replace
 
 from kvcore.lab.checks.exercise_modules import import_exercise
-from kvcore.lab.checks.feedback import not_yet, passed
-from tests.support import grading
+from kvcore.lab.checks.feedback import Rejected, passed
+from tests.support import grading, wrong_answers
 
 pytestmark = pytest.mark.usefixtures("sample_course")
+
+
+@pytest.fixture(autouse=True)
+def use_sample_wrong_answers(monkeypatch):
+    monkeypatch.setattr(wrong_answers, "PACKAGE", "tests.support.sample.wrong_answers")
 
 
 def cell(text, *tags, kind="code"):
@@ -44,7 +49,7 @@ def notebook(tmp_path):
 def test_hint_mismatch_reports_expected_and_actual(monkeypatch):
     assert all(each.ok for each in grading.grade_wrong("90"))
     module = import_exercise("90a")
-    verdict = not_yet("None", "a number", hint="returns_none")
+    verdict = Rejected("None", "a number", hint="returns_none").to_verdict()
     monkeypatch.setattr(module, "check", replace(module.check, check=lambda *_: verdict))
     grade = grading.grade_wrong("90")[0]
     assert not grade.ok

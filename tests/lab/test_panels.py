@@ -6,7 +6,7 @@ import pytest
 
 from kvcore.lab import check, panels
 from kvcore.lab.checks import exercise
-from kvcore.lab.checks.feedback import CheckResult, not_yet, passed, show_verdict
+from kvcore.lab.checks.feedback import CheckResult, Rejected, passed, show_verdict
 from kvcore.viz.logstrip import StripEntry, log_strip
 
 MARKUP = "<script>a & b</script> `<img src=x>` f('<i>')"
@@ -25,7 +25,7 @@ def outputs(monkeypatch):
 
 
 def test_verdict_escapes_learner_text(outputs):
-    show_verdict(CheckResult("90a", not_yet(MARKUP, MARKUP), "90a.key", MARKUP))
+    show_verdict(CheckResult("90a", Rejected(MARKUP, MARKUP).to_verdict(), "90a.key", MARKUP))
     page = parse(outputs[0]["text/html"])
     assert not {"script", "img", "i"} & {element.tag for element in page.iter()}
     assert [code.text for code in page.iter("code")] == ["<img src=x>", "f('<i>')"] * 3
@@ -34,7 +34,9 @@ def test_verdict_escapes_learner_text(outputs):
 @pytest.mark.parametrize("form", ["text/html", "text/plain"])
 def test_verdict_has_score_and_whole_requirement_but_no_hint_id(outputs, form):
     required = str(list(range(500)))
-    show_verdict(CheckResult("90a", not_yet("[]", required, score=(2, 5)), "90a.key", "Count."))
+    show_verdict(
+        CheckResult("90a", Rejected("[]", required, score=(2, 5)).to_verdict(), "90a.key", "Count.")
+    )
     assert required in outputs[0][form]
     assert "2 of 5" in outputs[0][form]
     assert "90a.key" not in outputs[0][form]

@@ -16,9 +16,9 @@ from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.build3_replication.parts import FixedLeader
 from kvcourse.exercises.build4_elections.c_stable_leader import ElectionsRandomTimeout
 from kvcourse.exercises.build4_elections.replica import Replica
-from kvcourse.exercises.build5_raft import a_full_raft
 from kvcourse.exercises.build5_raft.experiments import NaiveRaft, save_class
 from kvcourse.exercises.build5_raft.fault_runs import hash_class, run_next_seeds
+from tests.lessons.wrong_answers import exercise_b5a
 
 
 @pytest.fixture(autouse=True)
@@ -188,7 +188,7 @@ def test_exception_fails_only_the_schedules_that_raise_it():
 
 @pytest.mark.slow
 def test_trace_of_failing_walk_ends_with_code_that_replays_it():
-    raft = a_full_raft.RaftCandidateVotesForRival
+    raft = exercise_b5a.RaftCandidateVotesForRival
     verdict = grade("b5a", (raft,), timeout_factor=20).verdict
     script = "\n".join(verdict.trace[verdict.trace.index("") :])
     with pytest.raises(InvariantViolated) as raised:

@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from kvcore.lab import logs
+from kvcore.lab.checks.exercise import grade
 from kvcore.raft.rules import PAPER
 from kvcore.verify.raft_harness import NotElectedError, RaftHarness
-from kvcourse.exercises.extra3_raft_rules import a_append_rule
 from kvcourse.exercises.lesson05_commit.a_commit_rule import figure_8, find_lost_commit
 
 
@@ -60,7 +60,7 @@ def test_trace_reports_rebuild_after_truncating_applied_entry():
     def overwrites(log, previous_index, previous_term, _entries):
         return previous_index if log.term(previous_index) == previous_term else None
 
-    verdict = a_append_rule.check.check(overwrites, (1,))
+    verdict = grade("x3a", (overwrites,), [1]).verdict
     told = [line.strip() for line in verdict.trace]
     assert told[told.index("b truncates entry 4 of term 2") + 1].startswith("b discards its log")
     assert "b truncates entry 1 of term 1" not in told  # discarded, not truncated
@@ -73,6 +73,6 @@ def test_trace_elides_repeated_rejections():
     def keeps_all(log, previous_index, previous_term, _entries):
         return log.last_index if log.term(previous_index) == previous_term else None
 
-    verdict = a_append_rule.check.check(keeps_all, (1,))
+    verdict = grade("x3a", (keeps_all,), [1]).verdict
     assert len(verdict.trace) < 50
     assert any(line.startswith("… and so on, ") for line in verdict.trace)

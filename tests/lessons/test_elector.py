@@ -8,7 +8,8 @@ import pytest
 
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.exercise import grade
-from kvcourse.exercises.lesson14_leases import b_elector, election_tests
+from kvcourse.exercises.lesson14_leases import election_tests
+from tests.lessons.wrong_answers.exercise_14b import elect_ignores_timeout
 from tests.support.grading import TIMEOUT_FACTOR
 from tests.support.wait import HANG_S
 
@@ -67,7 +68,7 @@ def test_accepts_a_full_ttl_counted_from_the_request():
 
 def test_random_faults_are_shrunk_and_drawn(monkeypatch):
     monkeypatch.setattr(election_tests, "TARGETED_TESTS", ())
-    answers = (OPTIONS, b_elector.elect_ignores_timeout)
+    answers = (OPTIONS, elect_ignores_timeout)
     verdict = grade("14b", answers, range(1, 21), timeout_factor=TIMEOUT_FACTOR).verdict
     assert verdict.hint == "ignores_timeout"
     assert "(faults: " in verdict.observed
@@ -76,7 +77,7 @@ def test_random_faults_are_shrunk_and_drawn(monkeypatch):
 
 
 def test_diagram_shows_renewals_and_expiry():
-    answers = (OPTIONS, b_elector.elect_ignores_timeout)
+    answers = (OPTIONS, elect_ignores_timeout)
     picture = grade("14b", answers, timeout_factor=TIMEOUT_FACTOR).verdict.diagram()
     *renewals, expiry = (row for row in picture.table.rows if row[-1].startswith("lease"))
     assert float(expiry[0]) - float(renewals[-1][0]) == pytest.approx(election_tests.TTL_SECONDS)

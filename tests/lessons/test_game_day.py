@@ -6,12 +6,13 @@ from functools import cache
 
 import pytest
 
-from kvcore.lab.checks.answers import wrong_answers
 from kvcore.lab.checks.exercise import grade
-from kvcourse.exercises.lesson16_fleet import c_rollout, d_game_day
+from kvcourse.exercises.lesson16_fleet import d_game_day
 from kvcourse.exercises.lesson16_fleet.d_game_day import COMPONENT_EXERCISES, components_with_watch
 from kvcourse.exercises.lesson16_fleet.game_day import run_game_day
+from tests.lessons.wrong_answers import exercise_16c
 from tests.support.grading import TIMEOUT_FACTOR
+from tests.support.wrong_answers import load_wrong_answers
 
 SILENT_ZONE_SEED = 4
 
@@ -22,18 +23,17 @@ def test_rejects_every_wrong_component_even_if_the_days_pass(component, exercise
     passing_day = run_game_day(components_with_watch, 1)
     monkeypatch.setattr(d_game_day, "run_game_day", lambda *_: passing_day)
     monkeypatch.setattr(d_game_day, "grade", cache(grade))  # two components never change
-    for answer in wrong_answers(exercise_id):
-        (wrong,) = answer.parts.values()
-        components = components_with_watch | {component: wrong}
+    for name, answer in load_wrong_answers(exercise_id).items():
+        components = components_with_watch | {component: answer.value}
         result = grade("16d", (components,), timeout_factor=TIMEOUT_FACTOR)
-        assert result.hint_id == "16d.component_fails", answer.approach
+        assert result.hint_id == "16d.component_fails", name
         assert result.verdict.score == (2, 7)
         assert result.verdict.diagram is passing_day.draw
 
 
 @pytest.mark.slow
 def test_long_partition_exposes_a_rollout_that_trusts_silence():
-    components = components_with_watch | {"rollout": c_rollout.rollout_looks_once_for_failures}
+    components = components_with_watch | {"rollout": exercise_16c.rollout_looks_once_for_failures}
     result = grade("16d", (components,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)
     assert result.hint_id == "16d.spreads_bad_release"
     assert result.verdict.score == (2, 4)
@@ -50,6 +50,6 @@ def test_rollout_may_use_a_monotonic_deadline():
         return False
 
     async def rollout(*args):
-        return await c_rollout._run_stages(*args, is_healthy=is_healthy)
+        return await exercise_16c._run_stages(*args, is_healthy=is_healthy)
 
     assert grade("16c", (rollout,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)

@@ -3,6 +3,7 @@
 import pytest
 
 from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import grade
 from kvcore.verify.model_checker import Bounds
 from kvcourse.exercises.lesson11_storage import (
     a_lost_writes,
@@ -26,7 +27,7 @@ def test_11a_covers_every_fault_case():
 
 def test_11a_wrong_answer_reports_measured_loss():
     right = dict(right_answers("11a")[0].ordered(("lost",))[0])
-    verdict = a_lost_writes.check.check(right | {"R3, interval, power cut of all": "none"}, (1,))
+    verdict = grade("11a", (right | {"R3, interval, power cut of all": "none"},)).verdict
     assert "of 20 acked writes" in verdict.observed
 
 

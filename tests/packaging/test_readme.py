@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from kvcore.lab.checks.feedback import Rejected
 from tests.support.kernel import Kernel
 from tests.support.wait import HANG_S
 
@@ -59,9 +60,11 @@ def test_snippet_runs_as_script(tmp_path):
 
 def test_example_exercise_works():
     section = (ROOT / "course" / "README.md").read_text().partition("## Add an exercise")[2]
-    text = section.split("```python\n")[1].partition("```")[0]
     file: dict[str, Any] = {}
-    exec(text, file)
+    for block in section.split("```python\n")[1:3]:
+        exec(block.partition("```")[0], file)
     check = file["check"].check
     assert check(file["double_by_adding"], [1, 2]).status.text == "PASS"
-    assert check(file["double_plus_one"], [1, 2]).hint == "off_by_one"
+    with pytest.raises(Rejected) as raised:
+        check(file["double_plus_one"], [1, 2])
+    assert raised.value.hint == file["double_plus_one"].wrong_answer.hint

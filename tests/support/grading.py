@@ -19,9 +19,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from kvcore.lab.checks.answers import right_answers, wrong_answers
+from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import Exercise, get, grade
 from kvcore.lab.checks.feedback import CheckResult, VerdictStatus
+from tests.support.wrong_answers import load_wrong_answers
 
 RIGHT_COUNT = 2
 WRONG_COUNT = 3
@@ -99,12 +100,8 @@ def _iter_wrong_answers(lesson: str) -> Iterator[tuple[Exercise, str, tuple[obje
     for task in exercises(lesson):
         for number, (value, key) in enumerate(task.distractors, start=1):
             yield task, f"distractor_{number}", (value,), task.hint(key)[0]
-        for answer in wrong_answers(task.id):
-            parts = answer.parts
-            if len(parts) < len(task.names):
-                parts = right_answers(task.id)[0].parts | parts
-            answers = tuple(parts[name] for name in task.names)
-            yield task, answer.approach, answers, task.hint(answer.hint)[0]
+        for name, answer in load_wrong_answers(task.id).items():
+            yield task, name, answer.ordered(task), task.hint(answer.hint)[0]
 
 
 def find_gaps(lesson: str) -> list[str]:

@@ -12,8 +12,8 @@ from kvcore.verify import raft_harness
 from kvcore.verify.invariants import LEADER_COMPLETENESS
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.verify.random_walk import random_walk
-from kvcourse.exercises.build5_raft import a_full_raft
 from kvcourse.small_raft import SmallRaft
+from tests.lessons.wrong_answers import exercise_b5a
 
 
 def find_failure(count, names="abc", *, first=0, wipes=False, **options):
@@ -63,13 +63,13 @@ def test_finds_lost_write_if_any_leader_can_declare_a_wiped_server_recovered(mon
 @pytest.mark.parametrize(
     "consensus",
     [
-        a_full_raft.RaftCommitsLogOnElection,
-        a_full_raft.RaftTruncatesOnHeartbeat,
-        a_full_raft.RaftComparesOnlyFirstEntry,
-        a_full_raft.RaftCommitsBeforeLogCheck,
-        a_full_raft.RaftMatchFromAnyReply,
-        a_full_raft.RaftDecrementsWithoutBound,
-        a_full_raft.RaftBacktracksWithoutBound,
+        exercise_b5a.RaftCommitsLogOnElection,
+        exercise_b5a.RaftTruncatesOnHeartbeat,
+        exercise_b5a.RaftComparesOnlyFirstEntry,
+        exercise_b5a.RaftCommitsBeforeLogCheck,
+        exercise_b5a.RaftMatchFromAnyReply,
+        exercise_b5a.RaftDecrementsWithoutBound,
+        exercise_b5a.RaftBacktracksWithoutBound,
     ],
 )
 def test_finds_bug_and_shrinks_it_to_a_script_that_replays(consensus):

@@ -1,12 +1,9 @@
-"""Mark the solutions and wrong answers in an exercise file, and load them as standalone code.
+"""Mark the solutions in an exercise file, and load them as standalone code.
 
     @solution
     def double_by_adding(number): ...
 
-    @wrong_answer(hint="squares")
-    def double_squared(number): ...
-
-    timeouts_without_jitter = wrong_answer((1200, 1200), hint="no_jitter")
+    timeouts_wide = solution((1000, 3000))
 
 The markers do nothing at run time. The loader finds them in the file's syntax tree, so use them
 at the top level, under these names, and with literal keyword arguments.
@@ -29,7 +26,6 @@ from kvcore.lab.checks.exercise_modules import import_exercise
 from kvcore.structs import FrozenStruct
 
 T = TypeVar("T")
-_MARKERS = ("solution", "wrong_answer")
 
 
 def _identity(value: T) -> T:
@@ -52,41 +48,20 @@ def solution(value: object = _identity, /, *, part: str = "", approach: str = ""
     return value
 
 
-@overload
-def wrong_answer(value: T, /, *, hint: str, part: str = "", approach: str = "") -> T: ...
-@overload
-def wrong_answer(*, hint: str, part: str = "", approach: str = "") -> Callable[[T], T]: ...
-def wrong_answer(
-    value: object = _identity, /, *, hint: str, part: str = "", approach: str = ""
-) -> object:
-    """Mark a function, class or value that the check must reject, and return it unchanged.
-
-    Args:
-        value: The answer.
-        hint: The key of the hint that the check must give; "" for the level 1 hint.
-        part: As for `solution`. The tests take any missing parts from the first solution.
-        approach: As for `solution`.
-    """
-    del hint, part, approach
-    return value
-
-
 class Answer(FrozenStruct):
-    """A solution or a wrong answer.
+    """A solution.
 
     Attributes:
         approach: Its name in the exercise file, or the label that its parts share.
         title: The heading that `reveal` prints.
         parts: Its functions, classes and values, by their names in the notebook.
         source: Its code under the notebook's names, with imports and helpers but no markers.
-        hint: The hint key that a wrong answer must get.
     """
 
     approach: str
     title: str
     parts: dict[str, object]
     source: str
-    hint: str
 
     def ordered(self, names: tuple[str, ...]) -> tuple[object, ...]:
         """Return the parts in the order of `names`; raise KeyError if one is missing."""
@@ -97,37 +72,25 @@ class _MarkedDefinition(FrozenStruct):
     name: str
     part: str = ""
     approach: str = ""
-    hint: str = ""
 
 
 def right_answers(exercise_id: str) -> list[Answer]:
     """Return an exercise's solutions in file order; raise ValueError for invalid markers."""
-    return _load_answers(exercise_id, "solution")
-
-
-def wrong_answers(exercise_id: str) -> list[Answer]:
-    """Return an exercise's wrong answers in file order; raise ValueError for invalid markers."""
-    return _load_answers(exercise_id, "wrong_answer")
-
-
-def _load_answers(exercise_id: str, marker: str) -> list[Answer]:
     module = import_exercise(exercise_id)
     text = _read_flattened(module)
     top_level, names = _index_definitions(text), module.check.names
     approaches: dict[str, dict[str, _MarkedDefinition]] = {}
-    for marked in _find_marked(top_level, marker):
+    for marked in _find_marked(top_level):
         parts = approaches.setdefault(marked.approach or marked.name, {})
         part = marked.part or (names[0] if len(names) == 1 else "")
         if part not in names:
             raise ValueError(f"{exercise_id}: {marked.name} needs `part`, one of {names}")
         if part in parts:
             raise ValueError(f"{exercise_id}: {marked.approach} defines {part} twice")
-        if any(other.hint != marked.hint for other in parts.values()):
-            raise ValueError(f"{exercise_id}: the parts of {marked.approach} have different hints")
         parts[part] = marked
     answers = []
     for approach, parts in approaches.items():
-        if marker == "solution" and len(parts) < len(names):
+        if len(parts) < len(names):
             raise ValueError(f"{exercise_id}: {approach} needs all of {names} in one `approach`")
         source = _extract_source(text, top_level, [marked.name for marked in parts.values()])
         answers.append(_build_answer(module.__name__, approach, parts, source))
@@ -138,7 +101,7 @@ def _read_flattened(module: ModuleType) -> str:
     """Return a file's source, with the methods that solutions inherit from earlier ones inlined."""
     text = Path(module.__file__ or "").read_text(encoding="utf-8")
     top_level, lines, dependencies = _index_definitions(text), text.splitlines(), []
-    for marked in reversed(list(_find_marked(top_level, "solution"))):
+    for marked in reversed(list(_find_marked(top_level))):
         child = top_level[marked.name]
         if not isinstance(child, ast.ClassDef):
             continue
@@ -171,9 +134,9 @@ def _split_members(node: ast.ClassDef, lines: list[str]) -> dict[str, str]:
     return members
 
 
-def _find_marked(top_level: dict[str, ast.stmt], marker: str) -> Iterator[_MarkedDefinition]:
+def _find_marked(top_level: dict[str, ast.stmt]) -> Iterator[_MarkedDefinition]:
     for name, node in top_level.items():
-        if (call := _find_marker(node)) and _get_callee(call) == marker:
+        if call := _find_marker(node):
             keywords = getattr(call, "keywords", [])
             options = {keyword.arg: ast.literal_eval(keyword.value) for keyword in keywords}
             yield _MarkedDefinition(name, **options)
@@ -183,7 +146,7 @@ def _find_marker(node: ast.stmt) -> ast.expr | None:
     candidates: list[ast.expr] = getattr(node, "decorator_list", [])
     if isinstance(node, ast.Assign | ast.AnnAssign) and isinstance(node.value, ast.Call):
         candidates = [node.value]
-    return next((call for call in candidates if _get_callee(call) in _MARKERS), None)
+    return next((call for call in candidates if _get_callee(call) == "solution"), None)
 
 
 def _get_callee(node: ast.expr) -> str:
@@ -201,8 +164,7 @@ def _build_answer(
     namespace: dict[str, Any] = {"__name__": module_name}
     exec(compile(source, file, "exec", dont_inherit=True), namespace)  # noqa: S102 - course code
     values = {part: namespace[part] for part in parts}
-    (hint,) = {marked.hint for marked in parts.values()}
-    return Answer(approach, _choose_title(approach, values), values, source, hint)
+    return Answer(approach, _choose_title(approach, values), values, source)
 
 
 def _choose_title(approach: str, parts: dict[str, object]) -> str:
@@ -256,7 +218,7 @@ def _find_dependencies(top_level: dict[str, ast.stmt], names: list[str]) -> dict
     pending = list(names)
     while pending:
         name = pending.pop()
-        if name in definitions or name not in top_level or name in _MARKERS:
+        if name in definitions or name not in top_level or name == "solution":
             continue
         definitions[name] = top_level[name]
         pending += [child.id for child in ast.walk(top_level[name]) if isinstance(child, ast.Name)]

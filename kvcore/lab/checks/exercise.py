@@ -15,13 +15,14 @@ of the learner's code in separate clusters. For example, in
         for seed in seeds:
             log = make_log(Random(seed))
             if (got := kv_get(log, "a")) != (want := ...):
-                return not_yet(short_repr(got), f"… {want}", seed=seed, hint="revision_per_key")
+                raise Rejected(short_repr(got), f"… {want}", hint="revision_per_key")
         return passed("…")
 
 Each key of `wrong` names a mistake and becomes a hint id ("02a.revision_per_key"). The keys in
 `DEFAULT_HINTS` have a text, which `wrong` may replace. A verdict without a key gets the level 1
-hint ("02a.1"). Solutions and wrong answers follow the check; see `answers.py`. For questions
-answered with a dict, see `quiz.py`; for async answers, `simulated_check.py`.
+hint ("02a.1"). A rejection reports the seed of the iteration that raised it. Solutions follow the
+check; see `answers.py`. For questions answered with a dict, see `quiz.py`; for async answers,
+`simulated_check.py`.
 """
 
 import os
@@ -38,10 +39,10 @@ from kvcore.lab.checks.exercise_modules import import_exercise
 from kvcore.lab.checks.feedback import (
     CheckResult,
     NotPassed,
+    Rejected,
     Verdict,
     VerdictStatus,
     not_attempted,
-    not_yet,
     print_message,
     show_verdict,
     unknown,
@@ -142,20 +143,16 @@ def grade(
     placeholders = stubs.find_placeholders(dict(zip(task.names, answers, strict=True)))
     if placeholders:
         return _build_result(task, not_attempted("; ".join(placeholders)))
-    for name, answer in zip(task.names, answers, strict=True):
-        if answer is None:
-            return _build_result(task, not_yet(f"{name} is None", "an answer", hint="error"))
-        if not callable(answer) and _expects_callable(task, name):
-            observed = f"{name} is of type {type(answer).__name__}"  # a coroutine, if it was called
-            return _build_result(
-                task, not_yet(observed, f"{name} itself, without parentheses: {call}")
-            )
     cases = _SeedTracker(list(seeds if seeds is not None else range(1, task.seeds + 1)))
     learner = task.learner(from_numpy(answers))
 
     def run_check() -> Verdict:
         with sandbox.track_progress(cases.describe_progress):
-            return task.check(learner, cases)
+            try:
+                _require_answers(task, answers, call)
+                return task.check(learner, cases)
+            except Rejected as rejection:
+                return rejection.to_verdict(cases.current_seed)
 
     outcome = sandbox.run(run_check, answers, timeout_factor=timeout_factor)
     if isinstance(outcome, sandbox.Failure) and outcome.kind == "busy":
@@ -164,6 +161,15 @@ def grade(
         retry = f'check("{task.id}", {", ".join(task.names)}{count}, timeout_factor={factor:g})'
         return _build_result(task, unknown(f"this machine is busy; {outcome.message}", more=retry))
     return _build_result(task, _to_verdict(outcome, cases.current_seed))
+
+
+def _require_answers(task: Exercise, answers: tuple[object, ...], call: str) -> None:
+    for name, answer in zip(task.names, answers, strict=True):
+        if answer is None:
+            raise Rejected(f"{name} is None", "an answer", hint="error")
+        if not callable(answer) and _expects_callable(task, name):
+            observed = f"{name} is of type {type(answer).__name__}"  # a coroutine, if it was called
+            raise Rejected(observed, f"{name} itself, without parentheses: {call}")
 
 
 def _expects_callable(task: Exercise, name: str) -> bool:
@@ -203,7 +209,7 @@ def _to_verdict(
     if outcome.kind == "ours":
         return unknown(f"the check itself failed: {outcome}")
     required = {"error": "no exception", "loop": "it returns", "wait": "it returns"}[outcome.kind]
-    return not_yet(str(outcome), required, seed=seed, hint=outcome.kind, trace=outcome.trace)
+    return Rejected(str(outcome), required, hint=outcome.kind, trace=outcome.trace).to_verdict(seed)
 
 
 def _build_result(task: Exercise, verdict: Verdict) -> CheckResult:

@@ -4,15 +4,14 @@ A rejection shows what was observed, what was required, the seed that reproduces
 trace, and one hint. The verdicts are PASS, NOT YET, NOT ATTEMPTED and UNKNOWN. UNKNOWN means that
 the check was inconclusive; it never counts as a pass.
 
-A check function builds its `Verdict` with one of four functions:
+A check function returns `passed(…)`, or raises `Rejected` at the first mistake, at any depth:
 
-    passed("every key, on 8 logs")
-    not_yet("get('a') gave 3", "revision 7", seed=4, hint="revision_per_key", trace=lines)
-    not_attempted("S4, S5")            # rarely needed: stubs are found before the check runs
-    unknown("the cluster never became ready")
+    raise Rejected("get('a') gave 3", "revision 7", hint="revision_per_key", trace=lines)
+    return passed("every key, on 8 logs")
+    return unknown("the cluster never became ready")
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import Enum
 
 from kvcore.lab.panels import render_fields, show_panel
@@ -64,24 +63,40 @@ def passed(observed: str = "", *, diagram: Callable[[], Picture] | None = None) 
     return Verdict(VerdictStatus.PASS, observed, diagram=diagram)
 
 
-def not_yet(
-    observed: str,
-    required: str,
-    *,
-    seed: int | None = None,
-    hint: str = "",
-    trace: tuple[str, ...] | list[str] = (),
-    diagram: Callable[[], Picture] | None = None,
-    score: tuple[int, int] | None = None,
-) -> Verdict:
-    """Return a NOT YET verdict; `trace` lists the steps of the failing case, one per line.
+class Rejected(Exception):  # noqa: N818 - checks read `raise Rejected(…)`
+    """Ends a check with the verdict NOT YET. A caller may amend the attributes and re-raise it.
 
-    If `observed` mentions a coroutine, the hint about a missing `await` replaces `hint`.
+    Attributes:
+        observed: What the answer did.
+        required: What it should have done.
+        hint: A key of the exercise's `wrong`, or "" for the level 1 hint.
+        trace: The steps of the failing case, one per line.
+        diagram: A function that draws the failing case.
+        score: The parts passed and the parts in total, for partial credit.
     """
-    hint = "await" if "<coroutine object" in observed or "'coroutine' object" in observed else hint
-    return Verdict(
-        VerdictStatus.NOT_YET, observed, required, seed, hint, tuple(trace), diagram, score
-    )
+
+    def __init__(
+        self,
+        observed: str,
+        required: str,
+        *,
+        hint: str = "",
+        trace: Iterable[str] = (),
+        diagram: Callable[[], Picture] | None = None,
+        score: tuple[int, int] | None = None,
+    ) -> None:
+        super().__init__(observed)
+        self.observed, self.required, self.hint = observed, required, hint
+        self.trace, self.diagram, self.score = tuple(trace), diagram, score
+
+    def to_verdict(self, seed: int | None = None) -> Verdict:
+        """Return the verdict. If `observed` mentions a coroutine, its hint is about `await`."""
+        observed, status = self.observed, VerdictStatus.NOT_YET
+        lacks_await = "<coroutine object" in observed or "'coroutine' object" in observed
+        hint = "await" if lacks_await else self.hint
+        return Verdict(
+            status, observed, self.required, seed, hint, self.trace, self.diagram, self.score
+        )
 
 
 def not_attempted(placeholders: str = "") -> Verdict:

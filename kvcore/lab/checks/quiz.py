@@ -19,7 +19,7 @@ ignoring case and surrounding whitespace.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from kvcore.lab.checks.exercise import Exercise, ExerciseKind
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.structs import FrozenStruct
 
 
@@ -84,16 +84,16 @@ def _list_mistakes(questions: Mapping[str, Question]) -> Iterator[tuple[object, 
 def grade_quiz(
     answers: object, questions: Mapping[str, Question], name: str, takeaway: str
 ) -> Verdict:
-    """Grade a dict of quiz answers. `takeaway` is a remark to print after a pass."""
+    """Grade a dict of quiz answers, or raise `Rejected`. A pass prints `takeaway`."""
     if not isinstance(answers, Mapping):
-        return not_yet(f"{name} is a {type(answers).__name__}", "a dict with one answer per key")
+        raise Rejected(f"{name} is a {type(answers).__name__}", "a dict with one answer per key")
     missing = [key for key in questions if key not in answers]
     right_count = sum(
         key in answers and question.is_right(answers[key]) for key, question in questions.items()
     )
     score = (right_count, len(questions))
     if missing:
-        return not_yet(f"{name} has no {', '.join(missing)}", "one answer per key", score=score)
+        raise Rejected(f"{name} has no {', '.join(missing)}", "one answer per key", score=score)
     for key, question in questions.items():
         value = answers[key]
         if question.choices and not any(
@@ -102,10 +102,10 @@ def grade_quiz(
             required = "one of " + ", ".join(repr(choice) for choice in question.choices)
             if value in map(str, question.choices):
                 required += ", without quotes"
-            return not_yet(f"{key}: {short_repr(value)}", required, score=score)
+            raise Rejected(f"{key}: {short_repr(value)}", required, score=score)
         if not question.is_right(value):
             required = question.required or "another answer for this item; see the hint"
-            return not_yet(
+            raise Rejected(
                 f"{key}: {short_repr(value)}", required, hint=question.hint_for(value), score=score
             )
     right = f"{len(questions)} of {len(questions)}"

@@ -3,10 +3,10 @@
 `in_simulation` creates a cluster from a seed, runs a coroutine in it and closes it. It works from
 pytest and from a notebook, where it leaves the learner's cluster untouched.
 
-    def check_01b(get_text, seeds):
+    def check(get_text, seeds):
         for seed in seeds:
-            verdict = in_simulation(run_case, get_text, seed=seed)
-            ...
+            in_simulation(run_case, get_text, seed=seed)
+        return passed()
 
     async def run_case(cluster, get_text, seed):
         client = await cluster.connect()
@@ -22,14 +22,12 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar, cast
 
-from msgspec.structs import replace
-
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.custom_code import from_numpy
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.check_diagrams import defer_writes
-from kvcore.lab.checks.feedback import Verdict, VerdictStatus, clip
+from kvcore.lab.checks.feedback import Rejected, clip
 from kvcore.limits import SECOND_NS
 
 VIRTUAL_SECONDS = 600.0
@@ -48,17 +46,18 @@ def in_simulation(
 ) -> T:
     """Run `scenario(cluster, *answers, seed)` in a new cluster and return its result.
 
-    A NOT YET verdict without a diagram gets one of the writes to the key that was used last.
+    A rejection without a diagram gets one of the writes to the key that was used last.
     `options` are passed to `Simulation`, such as `names=("harbor",)`.
     """
 
     async def main(cluster: BaseCluster) -> T:
         with sandbox.extend_trace(lambda: format_recent_messages(cluster)):
-            result = await scenario(cluster, *answers, seed)
-        if isinstance(result, Verdict) and result.status is VerdictStatus.NOT_YET:
-            simulation = cast("SimulatedCluster", cluster).simulation
-            return replace(result, diagram=result.diagram or defer_writes(simulation.requests()))
-        return result
+            try:
+                return await scenario(cluster, *answers, seed)
+            except Rejected as rejection:
+                simulation = cast("SimulatedCluster", cluster).simulation
+                rejection.diagram = rejection.diagram or defer_writes(simulation.requests())
+                raise
 
     return run_isolated(main, seed=seed, servers=servers, **options)
 

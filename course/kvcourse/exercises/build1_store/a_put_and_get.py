@@ -8,10 +8,10 @@ from random import Random
 from typing import Any
 
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 
 STEPS = 24
 PLAIN_STEPS = 8  # the first steps use no empty values or deletes
@@ -47,29 +47,25 @@ def check(store: Callable[[], Any], seeds: Iterable[int]) -> Verdict:
     """Compare two instances of the store with a model, using the same random calls."""
     methods = [getattr(store, name, None) for name in ("put", "get")]
     if any(map(iscoroutinefunction, methods)):
-        return not_yet("put or get is `async def`", "plain functions", hint="async_method")
+        raise Rejected("put or get is `async def`", "plain functions", hint="async_method")
     for seed in seeds:
-        verdict = _compare_with_model(store, Random(f"b1a/{seed}"), seed)
-        if verdict is not None:
-            return verdict
+        _compare_with_model(store, Random(f"b1a/{seed}"))
     return passed(f"{STEPS} puts and gets on each of 8 buckets")
 
 
-def _compare_with_model(factory: Callable[[], Any], rng: Random, seed: int) -> Verdict | None:
+def _compare_with_model(factory: Callable[[], Any], rng: Random) -> None:
     instance, twin, lines = factory(), factory(), ["store = Store()"]
     last: dict[str, tuple[int, bytes | None]] = {}
     keys, highest, counts = ["a", "b", "c"], 0, Counter[str]()
     counts_each_key = True
 
-    def fail(observed: str, required: str, hint: str) -> Verdict:
-        return not_yet(
-            observed, required, seed=seed, hint=hint, trace=lines, diagram=defer_contents(last)
-        )
+    def fail(observed: str, required: str, hint: str) -> Rejected:
+        return Rejected(observed, required, hint=hint, trace=lines, diagram=defer_contents(last))
 
     if (actual := _get_from_new_store(factory, "a")) is not None:
         lines.append(f"store.get('a')  → {short_repr(actual)}")
         hint = "mishandles_missing_key" if isinstance(actual, LookupError) else "shared_class_state"
-        return fail(f"get('a') of a new store returned {short_repr(actual)}", "None", hint)
+        raise fail(f"get('a') of a new store returned {short_repr(actual)}", "None", hint)
     for step in range(STEPS):
         key = rng.choice(keys)
         plain = [b"red", b"blue", b"10"]
@@ -81,25 +77,25 @@ def _compare_with_model(factory: Callable[[], Any], rng: Random, seed: int) -> V
         lines.append(f"store.put({key!r}, {value!r}, None)  → {short_repr(actual)}")
         call = f"put({key!r}, {value!r}) returned {short_repr(actual)}"
         if type(actual) is not int:
-            return fail(call, "its revision, an int", "put_returns_no_revision")
+            raise fail(call, "its revision, an int", "put_returns_no_revision")
         if actual != twin_revision:
             hint = (
                 "shared_class_state"
                 if twin_revision == actual + 1 and not step
                 else "nondeterministic_revision"
             )
-            return fail(
+            raise fail(
                 f"{call}, and {short_repr(twin_revision)} in a second store",
                 "the same in both",
                 hint,
             )
         if actual < 1:
-            return fail(call, "1 or more", "starts_at_zero")
+            raise fail(call, "1 or more", "starts_at_zero")
         counts_each_key &= actual == counts[key] + 1
         if actual <= highest:
             required = f"more than {highest}, the last revision"
             hint = "revision_per_key" if counts_each_key else "revision_not_increasing"
-            return fail(call, required, hint if step < PLAIN_STEPS else "reuses_revision")
+            raise fail(call, required, hint if step < PLAIN_STEPS else "reuses_revision")
         highest, last[key] = actual, (actual, value)
         counts[key] += 1
         for read_key in (key, *keys):
@@ -107,12 +103,11 @@ def _compare_with_model(factory: Callable[[], Any], rng: Random, seed: int) -> V
             lines.append(f"store.get({read_key!r})  → {short_repr(actual)}")
             if actual != last.get(read_key):
                 observed = f"get({read_key!r}) returned {short_repr(actual)}"
-                return fail(
+                raise fail(
                     observed,
                     short_repr(last.get(read_key)),
                     _diagnose_get(actual, last.get(read_key)),
                 )
-    return None
 
 
 def _wait_for_clock_tick() -> None:
@@ -189,137 +184,3 @@ class StoreWholeLog:
             if self.log[revision - 1][0] == key:
                 return revision, self.log[revision - 1][1]
         return None
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="revision_per_key")
-class StoreCounterForEachKey:
-    def __init__(self):
-        self.values = {}
-
-    def put(self, key, value, expected):
-        self.values.setdefault(key, []).append(value)
-        return len(self.values[key])
-
-    def get(self, key):
-        values = self.values.get(key)
-        return (len(values), values[-1]) if values else None
-
-
-@wrong_answer(hint="starts_at_zero")
-class StoreRevisionsStartAtZero:
-    def __init__(self):
-        self.log = []
-
-    def put(self, key, value, expected):
-        self.log.append((key, value))
-        return len(self.log) - 1
-
-    def get(self, key):
-        matches = [
-            (revision, value) for revision, (name, value) in enumerate(self.log) if name == key
-        ]
-        return matches[-1] if matches else None
-
-
-@wrong_answer(hint="shared_class_state")
-class StoreSharedClassState:
-    log = []  # noqa: RUF012 - the mistake
-
-    def put(self, key, value, expected):
-        self.log.append((key, value))
-        return len(self.log)
-
-    def get(self, key):
-        matches = [
-            (revision, value) for revision, (name, value) in enumerate(self.log, 1) if name == key
-        ]
-        return matches[-1] if matches else None
-
-
-@wrong_answer(hint="get_returns_no_pair")
-class StoreReturnsOnlyValue(StoreLastOfEachKey):
-    def get(self, key):
-        return self.last[key][1] if key in self.last else None
-
-
-@wrong_answer(hint="get_returns_no_pair")
-class StoreSwapsRevisionAndValue(StoreLastOfEachKey):
-    def get(self, key):
-        entry = self.last.get(key)
-        return entry and (entry[1], entry[0])
-
-
-@wrong_answer(hint="get_returns_nothing")
-class StoreGetReturnsNone(StoreLastOfEachKey):
-    def get(self, key):
-        self.last.get(key)
-
-
-@wrong_answer(hint="async_method")
-class StoreAsyncGet(StoreLastOfEachKey):
-    async def get(self, key):
-        return self.last.get(key)
-
-
-@wrong_answer(hint="returns_oldest_value")
-class StoreReturnsOldest(StoreWholeLog):
-    def get(self, key):
-        matches = [
-            (revision, value) for revision, (name, value) in enumerate(self.log, 1) if name == key
-        ]
-        return matches[0] if matches else None
-
-
-@wrong_answer(hint="mishandles_missing_key")
-class StoreRaisesForMissingKey(StoreLastOfEachKey):
-    def get(self, key):
-        return self.last[key]
-
-
-@wrong_answer(hint="nondeterministic_revision")
-class StoreTimestampRevisions(StoreLastOfEachKey):
-    def put(self, key, value, expected):
-        import time
-
-        self.last[key] = time.time_ns(), value
-        return self.last[key][0]
-
-
-@wrong_answer(hint="drops_empty_value")
-class StoreDropsEmptyValues(StoreLastOfEachKey):
-    def get(self, key):
-        revision, value = self.last.get(key, (0, None))
-        return (revision, value) if value else None
-
-
-@wrong_answer(hint="drops_empty_value")
-class StoreDeletesWithoutTombstone(StoreLastOfEachKey):
-    def put(self, key, value, expected):
-        revision = super().put(key, value, expected)
-        if value is None:
-            del self.last[key]
-        return revision
-
-
-@wrong_answer(hint="reuses_revision")
-class StoreShrinksLogOnDelete(StoreWholeLog):
-    def put(self, key, value, expected):
-        if value is None:
-            self.log = [entry for entry in self.log if entry[0] != key]
-        return super().put(key, value, expected)
-
-
-@wrong_answer(hint="revision_not_increasing")
-class StoreUsesKeyCountAsRevision(StoreLastOfEachKey):
-    def put(self, key, value, expected):
-        self.last[key] = len({*self.last, key}), value
-        return self.last[key][0]
-
-
-@wrong_answer(hint="put_returns_no_revision")
-class StoreReturnsNothing(StoreLastOfEachKey):
-    def put(self, key, value, expected):
-        super().put(key, value, expected)

@@ -8,9 +8,9 @@ from nats.js.errors import APIError
 
 from kvcore.custom_code import from_numpy
 from kvcore.jetstream.stream.custom import WrongRevision
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcourse.exercises.build1_store.a_put_and_get import defer_contents
 
 STEPS = 40
@@ -46,15 +46,12 @@ LARGE_REVISION = 300
 def check(store: Callable[[], Any], seeds: Iterable[int]) -> Verdict:
     """Run random puts with correct, incorrect and absent expected revisions."""
     for seed in seeds:
-        verdict = _compare_with_model(
-            store(), store(), Random(f"b1b/{seed}"), seed
-        ) or _check_large_revision(store(), seed)
-        if verdict is not None:
-            return verdict
+        _compare_with_model(store(), store(), Random(f"b1b/{seed}"))
+        _check_large_revision(store())
     return passed(f"{STEPS} puts on each of 8 buckets, with and without conditions")
 
 
-def _compare_with_model(store: Any, replayed: Any, rng: Random, seed: int) -> Verdict | None:
+def _compare_with_model(store: Any, replayed: Any, rng: Random) -> None:
     """Check `store`, and replay its successful puts on `replayed`, as a restart would."""
     lines = ["store = Store()"]
     last: dict[str, tuple[int, bytes | None]] = {}
@@ -103,10 +100,9 @@ def _compare_with_model(store: Any, replayed: Any, rng: Random, seed: int) -> Ve
             elif rejection.last != latest:
                 hint = "wrong_revision_in_error"
         if hint:
-            return not_yet(
+            raise Rejected(
                 f"{call} {outcome}",
                 required,
-                seed=seed,
                 hint=hint,
                 trace=lines,
                 diagram=defer_contents(last),
@@ -115,13 +111,10 @@ def _compare_with_model(store: Any, replayed: Any, rng: Random, seed: int) -> Ve
             hint = "breaks_plain_put" if should_succeed else "stores_before_checking"
             observed = f"after {call}, which {outcome}, get({key!r}) returns {short_repr(stored)}"
             required = short_repr(last.get(key))
-            return not_yet(
-                observed, required, seed=seed, hint=hint, trace=lines, diagram=defer_contents(last)
-            )
-    return None
+            raise Rejected(observed, required, hint=hint, trace=lines, diagram=defer_contents(last))
 
 
-def _check_large_revision(store: Any, seed: int) -> Verdict | None:
+def _check_large_revision(store: Any) -> None:
     """Detect `is` comparisons with a revision beyond Python's small-integer cache."""
     for _ in range(LARGE_REVISION):
         revision = store.put("a", b"red", None)
@@ -130,8 +123,7 @@ def _check_large_revision(store: Any, seed: int) -> Verdict | None:
     except WrongRevision:
         call = f"after {LARGE_REVISION} puts of 'a', put('a', b'blue', {revision})"
         required = f"stored: the last revision of 'a' is {revision}"
-        return not_yet(f"{call} is rejected", required, seed=seed, hint="compares_by_identity")
-    return None
+        raise Rejected(f"{call} is rejected", required, hint="compares_by_identity") from None
 
 
 def _put_unconditionally(store: Any, key: str, value: bytes | None) -> object:
@@ -208,126 +200,3 @@ class StoreLogAndAnIndex:
     def get(self, key):
         revision = self.revisions.get(key)
         return None if revision is None else (revision, self.log[revision - 1])
-
-
-# Wrong answers, which test the check.
-
-
-class _Base(StoreLatestEntries):
-    """A store whose condition is defined by `rejects`."""
-
-    def rejects(self, key, expected):
-        return False
-
-    def put(self, key, value, expected):
-        last = self.last.get(key, (0, None))[0]
-        if self.rejects(key, expected):
-            raise WrongRevision(last)
-        return super().put(key, value, None)
-
-
-@wrong_answer(hint="ignores_expected")
-class StoreIgnoresExpected(_Base):
-    pass
-
-
-@wrong_answer(hint="compares_bucket_revision")
-class StoreComparesBucketRevision(_Base):
-    def rejects(self, key, expected):
-        return expected not in (None, self.count)
-
-
-@wrong_answer(hint="treats_zero_as_none")
-class StoreIgnoresExpectedZero(_Base):
-    def rejects(self, key, expected):
-        return bool(expected) and expected != self.last.get(key, (0, None))[0]
-
-
-@wrong_answer(hint="stores_before_checking")
-class StoreWritesBeforeCheck(StoreLatestEntries):
-    def put(self, key, value, expected):
-        last = self.last.get(key, (0, None))[0]
-        revision = super().put(key, value, None)
-        if expected not in (None, last):
-            raise WrongRevision(last)
-        return revision
-
-
-@wrong_answer(hint="wrong_exception_type")
-class StoreRaisesWrongException(StoreLatestEntries):
-    def put(self, key, value, expected):
-        try:
-            return super().put(key, value, expected)
-        except WrongRevision as error:
-            raise ValueError("wrong revision") from error
-
-
-@wrong_answer(hint="wrong_exception_type")
-class StoreRaisesClientError(StoreLatestEntries):
-    def put(self, key, value, expected):
-        from nats.js.errors import KeyWrongLastSequenceError
-
-        if expected not in (None, self.last.get(key, (0, None))[0]):
-            raise KeyWrongLastSequenceError
-        return super().put(key, value, expected)
-
-
-@wrong_answer(hint="returns_exception")
-class StoreReturnsTheError(StoreLatestEntries):
-    def put(self, key, value, expected):
-        last = self.last.get(key, (0, None))[0]
-        if expected not in (None, last):
-            return WrongRevision(last)
-        return super().put(key, value, expected)
-
-
-@wrong_answer(hint="rejection_uses_revision")
-class StoreIncrementsBeforeCheck(StoreLatestEntries):
-    def put(self, key, value, expected):
-        self.count += 1
-        last = self.last.get(key, (0, None))[0]
-        if expected not in (None, last):
-            raise WrongRevision(last)
-        self.last[key] = self.count, value
-        return self.count
-
-
-@wrong_answer(hint="wrong_revision_in_error")
-class StoreReportsExpectedAsLastRevision(StoreLatestEntries):
-    def put(self, key, value, expected):
-        try:
-            return super().put(key, value, expected)
-        except WrongRevision as error:
-            raise WrongRevision(expected) from error
-
-
-@wrong_answer(hint="treats_none_as_condition")
-class StoreRejectsUnconditionalPut(_Base):
-    def rejects(self, key, expected):
-        return expected != self.last.get(key, (0, None))[0]
-
-
-@wrong_answer(hint="compares_by_identity")
-class StoreComparesWithIs(_Base):
-    def rejects(self, key, expected):
-        return expected is not None and expected is not self.last.get(key, (0, None))[0]
-
-
-@wrong_answer(hint="accepts_larger_revision")
-class StoreRejectsOnlyOlder(_Base):
-    def rejects(self, key, expected):
-        return expected is not None and expected < self.last.get(key, (0, None))[0]
-
-
-@wrong_answer(hint="delete_resets_revision")
-class StoreDeleteResetsRevision(_Base):
-    def rejects(self, key, expected):
-        revision, value = self.last.get(key, (0, None))
-        return expected not in (None, revision if value is not None else 0)
-
-
-@wrong_answer(hint="breaks_plain_put")
-class StoreReturnsWrongRevision(StoreLogAndAnIndex):
-    def put(self, key, value, expected):
-        super().put(key, value, expected)
-        return self.revisions[key] - len(self.revisions)

@@ -4,11 +4,10 @@ from collections.abc import Callable, Iterable
 from random import Random
 from typing import Any
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcourse.exercises.build2_log.machine import Machine, describe_difference
-from kvcourse.exercises.build3_replication.run_schedule import ScheduleFailedError
 
 LONG_BYTES = 70_000
 EDGE_RECORDS = (b"a", b"a\0", b"\0", bytes(16), b" a\n", b"\xff" * LONG_BYTES)
@@ -40,16 +39,12 @@ FINAL_RECORD_HINT = "A record can have any length and end in any byte, even zero
 def check(log: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Append records and restart, without power cuts."""
     for seed in seeds:
-        try:
-            verdict = _check_restarts(log, seed) or check_final_records(log, EDGE_RECORDS, seed)
-        except ScheduleFailedError as error:
-            return not_yet(error.observed, error.required, seed=seed, hint=error.hint)
-        if verdict is not None:
-            return verdict
+        _check_restarts(log, seed)
+        check_final_records(log, EDGE_RECORDS)
     return passed("3 restarts of each of 8 logs; the longest record had 70,000 bytes")
 
 
-def _check_restarts(factory: Callable[..., Any], seed: int) -> Verdict | None:
+def _check_restarts(factory: Callable[..., Any], seed: int) -> None:
     rng = Random(f"b2a/{seed}")
     machine = Machine(factory, f"b2a/{seed}")
     appended: list[bytes] = []
@@ -60,20 +55,16 @@ def _check_restarts(factory: Callable[..., Any], seed: int) -> Verdict | None:
         machine.sync()
         machine.start()
         if (records := machine.recovered) != appended:
-            return not_yet(
+            raise Rejected(
                 f"after {len(appended)} records and a restart, records() {describe_difference(records, [*appended])}",
                 f"the {len(appended)} records that were appended, in order",
-                seed=seed,
                 hint=_diagnose(records, appended),
                 trace=machine.lines,
                 diagram=machine.draw,
             )
-    return None
 
 
-def check_final_records(
-    factory: Callable[..., Any], records: Iterable[bytes], seed: int
-) -> Verdict | None:
+def check_final_records(factory: Callable[..., Any], records: Iterable[bytes]) -> None:
     """Check that each record survives a restart when it is the last one in the file."""
     for record in records:
         machine = Machine(factory, "final record")
@@ -81,14 +72,12 @@ def check_final_records(
         machine.sync()
         machine.start()
         if machine.recovered != [record]:
-            return not_yet(
+            raise Rejected(
                 f"after a sync and a restart, records() {describe_difference(machine.recovered, [record])}",
                 "the synced record, unchanged",
-                seed=seed,
                 hint="loses_final_record",
                 trace=machine.lines,
             )
-    return None
 
 
 def _diagnose(records: list[object], appended: list[bytes]) -> str:
@@ -151,97 +140,3 @@ class LogReadAsAFile:
 
     def sync(self):
         self.file.sync()
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="uses_separator")
-class LogNewlineSeparated(LogLengthPrefix):
-    def records(self):
-        return self.file.read().split(b"\n")[:-1]
-
-    def append(self, record):
-        self.file.write(record + b"\n")
-
-
-@wrong_answer(hint="length_field_too_short")
-class LogOneByteLengthPrefix(LogLengthPrefix):
-    def records(self):
-        data, offset, records = self.file.read(), 0, []
-        while offset < len(data):
-            records.append(data[offset + 1 : offset + 1 + data[offset]])
-            offset += 1 + data[offset]
-        return records
-
-    def append(self, record):
-        self.file.write(bytes([len(record) % 256]) + record)
-
-
-@wrong_answer(hint="length_field_too_short")
-class LogTwoByteLengthPrefix(LogLengthPrefix):
-    def records(self):
-        data, offset, records = self.file.read(), 0, []
-        while offset < len(data):
-            end = offset + 2 + int.from_bytes(data[offset : offset + 2])
-            records.append(data[offset + 2 : end])
-            offset = end
-        return records
-
-    def append(self, record):
-        self.file.write((len(record) % 65536).to_bytes(2) + record)
-
-
-@wrong_answer(hint="reads_from_memory")
-class LogReadsFromMemory(LogLengthPrefix):
-    def __init__(self, file):
-        self.file, self.all = file, []
-
-    def records(self):
-        return self.all
-
-    def append(self, record):
-        self.all.append(record)
-        super().append(record)
-
-
-@wrong_answer(hint="merges_records")
-class LogOmitsLengthPrefix(LogLengthPrefix):
-    def records(self):
-        return [self.file.read()] if self.file.read() else []
-
-    def append(self, record):
-        self.file.write(record)
-
-
-@wrong_answer(hint="duplicates_records")
-class LogDuplicatesRecordsAtStartup(LogLengthPrefix):
-    def __init__(self, file):
-        super().__init__(file)
-        for record in super().records():
-            self.append(record)
-
-
-@wrong_answer(hint="wrong_record_bounds")
-class LogReturnsPrefixWithRecord(LogLengthPrefix):
-    def records(self):
-        return [len(record).to_bytes(4) + record for record in super().records()]
-
-
-@wrong_answer(hint="records_not_returned")
-class LogMissingReturn(LogLengthPrefix):
-    def records(self):
-        self.recovered = super().records()
-
-
-@wrong_answer(hint="returns_text")
-class LogReturnsText(LogLengthPrefix):
-    def records(self):
-        return [record.decode("latin-1") for record in super().records()]
-
-
-@wrong_answer(hint="loses_final_record")
-class LogStripsZeros(LogLengthPrefix):
-    def __init__(self, file):
-        file.truncate(len(file.read().rstrip(b"\0")))
-        super().__init__(file)

@@ -7,9 +7,9 @@ from typing import Any
 from zlib import crc32
 
 from kvcore.custom_code import CustomCodeError
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.storage.custom import LogFile
 from kvcourse.exercises.build2_log.a_append_and_replay import (
     EDGE_RECORDS,
@@ -17,7 +17,6 @@ from kvcourse.exercises.build2_log.a_append_and_replay import (
     check_final_records,
 )
 from kvcourse.exercises.build2_log.machine import Machine, PowerCutInterrupt, describe_difference
-from kvcourse.exercises.build3_replication.run_schedule import ScheduleFailedError
 
 CUTS = 20
 FULLY_SYNCED_ROUNDS = 3  # the first rounds sync every record
@@ -53,17 +52,17 @@ TRACE_LINES = 40
 def check(log: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Test recovery from crashes and power cuts, and the cost of appends."""
     for seed in seeds:
-        try:
-            verdicts = (schedule(log, seed) for schedule in SCHEDULES)
-            verdict = next(filter(None, verdicts), None)
-        except ScheduleFailedError as error:
-            return not_yet(error.observed, error.required, seed=seed, hint=error.hint)
-        if verdict is not None:
-            return verdict
+        _check_power_cuts(log, seed)
+        _check_zeroed_tail(log)
+        _check_corrupt_tail(log, seed)
+        _check_interrupted_calls(log)
+        _check_group_commit(log)
+        _check_append_cost(log)
+        _check_intact_tail(log, seed)
     return passed(f"every synced record survived {CUTS} power cuts on each of 8 disks")
 
 
-def _check_power_cuts(factory: Callable[..., Any], seed: int) -> Verdict | None:
+def _check_power_cuts(factory: Callable[..., Any], seed: int) -> None:
     """Recover repeatedly: first with all records synced, then with unsynced tails."""
     rng = Random(f"b2b/{seed}")
     machine = Machine(factory, f"b2b/{seed}")
@@ -89,14 +88,13 @@ def _check_power_cuts(factory: Callable[..., Any], seed: int) -> Verdict | None:
         try:
             machine.start()
         except CustomCodeError as error:
-            return not_yet(
+            raise Rejected(
                 f"after a {'crash' if is_crash else 'power cut'} the log doesn't start: {error}",
                 f"records() has the {len(durable)} records that were synced",
-                seed=seed,
                 hint="raises_on_torn_tail",
                 trace=machine.lines[-TRACE_LINES:],
                 diagram=machine.draw,
-            )
+            ) from error
         recovered = machine.recovered
         if not any(recovered == durable + unsynced[:count] for count in range(len(unsynced) + 1)):
             hint = (
@@ -113,18 +111,16 @@ def _check_power_cuts(factory: Callable[..., Any], seed: int) -> Verdict | None:
                 if damaged
                 else describe_difference(recovered, expected)
             )
-            return not_yet(
+            raise Rejected(
                 f"after a {'crash' if is_crash else 'power cut'} records() {mismatch}",
                 "an unsynced record is either intact or absent"
                 if damaged
                 else f"all {len(durable)} records that were synced, or returned at the last start",
-                seed=seed,
                 hint=hint or _diagnose(recovered, durable, unsynced, at_start),
                 trace=machine.lines[-TRACE_LINES:],
                 diagram=machine.draw,
             )
         durable = recovered
-    return None
 
 
 def _diagnose(
@@ -139,7 +135,7 @@ def _diagnose(
     return "recovered_record_not_synced" if len(recovered) < at_start else "appends_after_torn_tail"
 
 
-def _check_zeroed_tail(factory: Callable[..., Any], seed: int) -> Verdict | None:
+def _check_zeroed_tail(factory: Callable[..., Any]) -> None:
     """Recover from a file that was extended with zeros before its data was written."""
     machine = Machine(factory, "zeros")
     machine.append(b"record 1")
@@ -148,21 +144,20 @@ def _check_zeroed_tail(factory: Callable[..., Any], seed: int) -> Verdict | None
     machine.lines.append("a power cut leaves 40 zeros at the end of the file")
     machine.start()
     if machine.recovered == [b"record 1"]:
-        return None
+        return
     mismatch = describe_difference(machine.recovered, [b"record 1"])
     observed = f"the file ends with 40 zeros, and records() {mismatch}"
     required = "only b'record 1'"
-    return not_yet(
+    raise Rejected(
         observed,
         required,
-        seed=seed,
         hint="accepts_zeros_as_record",
         trace=machine.lines,
         diagram=machine.draw,
     )
 
 
-def _check_corrupt_tail(factory: Callable[..., Any], seed: int) -> Verdict | None:
+def _check_corrupt_tail(factory: Callable[..., Any], seed: int) -> None:
     """Corrupt the last record, trying all 256 final bytes to defeat one-byte checksums."""
     rng = Random(f"b2b/{seed}/garbage")
     for last in range(256):
@@ -181,18 +176,16 @@ def _check_corrupt_tail(factory: Callable[..., Any], seed: int) -> Verdict | Non
             stored for stored in machine.recovered if stored not in (b"record 1", b"record 2")
         ]
         if damaged:
-            return not_yet(
+            raise Rejected(
                 f"record 2 ends in garbage, and records() has {short_repr(damaged[0])}",
                 "only b'record 1'",
-                seed=seed,
                 hint="weak_checksum",
                 trace=machine.lines,
                 diagram=machine.draw,
             )
-    return None
 
 
-def _check_interrupted_calls(factory: Callable[..., Any], seed: int) -> Verdict | None:
+def _check_interrupted_calls(factory: Callable[..., Any]) -> None:
     """Cut the power before each of the log's file operations in turn."""
     for changes in count():
         machine = Machine(factory, "sudden")
@@ -209,18 +202,16 @@ def _check_interrupted_calls(factory: Callable[..., Any], seed: int) -> Verdict 
         operation = machine.current_call
         machine.start()
         if machine.recovered[:1] != [b"record 1"]:
-            return not_yet(
+            raise Rejected(
                 f"the power fails during {operation}, and then records() lacks b'record 1'",
                 "it has b'record 1', which was synced before",
-                seed=seed,
                 hint="rewrites_in_place",
                 trace=machine.lines,
                 diagram=machine.draw,
             )
-    return None
 
 
-def _check_append_cost(factory: Callable[..., Any], seed: int) -> Verdict | None:
+def _check_append_cost(factory: Callable[..., Any]) -> None:
     """Require that the I/O per append does not grow with the log."""
     machine = Machine(factory, "cost")
     io_sizes, lines = list[int](), list[str]()
@@ -232,17 +223,16 @@ def _check_append_cost(factory: Callable[..., Any], seed: int) -> Verdict | None
         lines.append(f"append(b'record {number}') and sync() read and write {io_sizes[-1]} bytes")
     first, second = sum(io_sizes[:5]), sum(io_sizes[5:])
     if second <= 2 * first:
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         f"for 5 records your log reads and writes {first} bytes, for the next 5 {second}",
         "a record costs the same, however long the log is",
-        seed=seed,
         hint="cost_grows_with_log",
         trace=lines,
     )
 
 
-def _check_group_commit(factory: Callable[..., Any], seed: int) -> Verdict | None:
+def _check_group_commit(factory: Callable[..., Any]) -> None:
     """Require that ten appends and one `sync` cause at most one fsync."""
     machine = Machine(factory, "speed")
     before = machine.disk.syncs
@@ -250,32 +240,20 @@ def _check_group_commit(factory: Callable[..., Any], seed: int) -> Verdict | Non
         machine.append(b"record %d" % number)
     machine.sync()
     if (count := machine.disk.syncs - before) > 1:
-        return not_yet(
+        raise Rejected(
             f"ten appends and one sync() made the disk sync {count} times",
             "once",
-            seed=seed,
             hint="fsync_per_append",
             trace=machine.lines,
         )
-    return None
 
 
-def _check_intact_tail(factory: Callable[..., Any], seed: int) -> Verdict | None:
+def _check_intact_tail(factory: Callable[..., Any], seed: int) -> None:
     """Recover many intact logs, so that some end in zero even if the checksum comes last."""
     rng = Random(f"b2b/{seed}/intact")
     records = [*EDGE_RECORDS, *(rng.randbytes(4) for _ in range(256))]
-    return check_final_records(factory, records, seed)
+    check_final_records(factory, records)
 
-
-SCHEDULES = (
-    _check_power_cuts,
-    _check_zeroed_tail,
-    _check_corrupt_tail,
-    _check_interrupted_calls,
-    _check_group_commit,
-    _check_append_cost,
-    _check_intact_tail,
-)
 
 # Solutions, which `reveal` prints.
 
@@ -338,209 +316,3 @@ class LogTruncatesBeforeAppend:
 
     def sync(self):
         self.file.sync()
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="missing_fsync")
-class LogNeverSyncs(LogTruncatesAtStartup):
-    def sync(self):
-        self.file.read()
-
-
-@wrong_answer(hint="fsync_per_append")
-class LogSyncsEveryAppend(LogTruncatesAtStartup):
-    def append(self, record):
-        super().append(record)
-        self.file.sync()
-
-
-class _CustomRecovery(LogTruncatesAtStartup):
-    """A correct log whose recovery steps can be overridden."""
-
-    def __init__(self, file):
-        self.file = file
-        self.recovered, end = self.read(file.read())
-        file.truncate(end)
-        file.sync()
-
-    def is_intact(self, record, size, checksum):
-        return bool(record) and len(record) == size and crc32(record) == checksum
-
-    def read(self, data):
-        recovered, offset = [], 0
-        while offset + 8 <= len(data):
-            size = int.from_bytes(data[offset : offset + 4])
-            record = data[offset + 8 : offset + 8 + size]
-            if not self.is_intact(record, size, int.from_bytes(data[offset + 4 : offset + 8])):
-                break
-            recovered.append(record)
-            offset += 8 + size
-        return recovered, offset
-
-
-@wrong_answer(hint="accepts_torn_record")
-class LogSkipsChecksum(_CustomRecovery):
-    def is_intact(self, record, size, checksum):
-        return bool(record) and len(record) == size
-
-
-@wrong_answer(hint="accepts_torn_record")
-class LogAcceptsPartialRecord(_CustomRecovery):
-    def is_intact(self, record, size, checksum):
-        return bool(record)
-
-
-@wrong_answer(hint="accepts_zeros_as_record")
-class LogAcceptsZerosAsRecord(_CustomRecovery):
-    def is_intact(self, record, size, checksum):
-        return len(record) == size and crc32(record) == checksum
-
-
-class _OneByteTrailer(LogTruncatesAtStartup):
-    """A log that validates each record with one trailing byte."""
-
-    def __init__(self, file):
-        self.file = file
-        data, offset = file.read(), 0
-        self.recovered = []
-        while offset + 4 < len(data):
-            end = offset + 4 + int.from_bytes(data[offset : offset + 4])
-            record = data[offset + 4 : end]
-            if not record or data[end : end + 1] != self.last(record):
-                break
-            self.recovered.append(record)
-            offset = end + 1
-        file.truncate(offset)
-        file.sync()
-
-    def append(self, record):
-        self.file.write(len(record).to_bytes(4) + record + self.last(record))
-
-    def last(self, record):
-        return b"!"
-
-
-@wrong_answer(hint="weak_checksum")
-class LogChecksumOfOneByte(_OneByteTrailer):
-    def last(self, record):
-        return bytes([sum(record) % 256])
-
-
-@wrong_answer(hint="weak_checksum")
-class LogEndMarker(_OneByteTrailer):
-    """A log with a constant end marker instead of a checksum."""
-
-
-@wrong_answer(hint="appends_after_torn_tail")
-class LogAppendsAfterTornTail(_CustomRecovery):
-    def __init__(self, file):
-        self.file = file
-        self.recovered, _ = self.read(file.read())
-        file.sync()
-
-
-@wrong_answer(hint="recovered_record_not_synced")
-class LogSkipsSyncAfterRecovery(_CustomRecovery):
-    def __init__(self, file):
-        self.file = file
-        self.recovered, end = self.read(file.read())
-        file.truncate(end)
-
-
-@wrong_answer(hint="raises_on_torn_tail")
-class LogRaisesOnTornTail(_CustomRecovery):
-    def read(self, data):
-        recovered, offset = [], 0
-        while offset < len(data):
-            size = int.from_bytes(data[offset : offset + 4])
-            if crc32(data[offset + 8 : offset + 8 + size]) != int.from_bytes(
-                data[offset + 4 : offset + 8]
-            ):
-                raise ValueError("bad checksum")
-            recovered.append(data[offset + 8 : offset + 8 + size])
-            offset += 8 + size
-        return recovered, offset
-
-
-@wrong_answer(hint="rewrites_in_place")
-class LogRewritesFile(LogTruncatesAtStartup):
-    def append(self, record):
-        self.recovered.append(record)
-        self.file.truncate(0)
-        for stored in self.recovered:
-            super().append(stored)
-
-
-@wrong_answer(hint="rewrites_in_place")
-class LogRewritesFileAtEachSync(LogTruncatesAtStartup):
-    def append(self, record):
-        self.recovered.append(record)
-
-    def sync(self):
-        self.file.truncate(0)
-        for stored in self.recovered:
-            super().append(stored)
-        self.file.sync()
-
-
-@wrong_answer(hint="rewrites_in_place")
-class LogRewritesFileAtStartup(LogTruncatesAtStartup):
-    def __init__(self, file):
-        super().__init__(file)
-        file.truncate(0)
-        for stored in self.recovered:
-            self.append(stored)
-        file.sync()
-
-
-@wrong_answer(hint="cost_grows_with_log")
-class LogDuplicatesRecordsOnSync(LogTruncatesAtStartup):
-    """A log that appends a snapshot of all records at every sync."""
-
-    def __init__(self, file):
-        super().__init__(file)
-        data, offset, self.all = (self.recovered or [b""])[-1], 0, []
-        while offset < len(data):
-            end = offset + 4 + int.from_bytes(data[offset : offset + 4])
-            self.all.append(data[offset + 4 : end])
-            offset = end
-
-    def records(self):
-        return list(self.all)
-
-    def append(self, record):
-        self.all.append(record)
-
-    def sync(self):
-        super().append(b"".join(len(stored).to_bytes(4) + stored for stored in self.all))
-        self.file.sync()
-
-
-@wrong_answer(hint="cost_grows_with_log")
-class LogRereadsFileOnAppend(_CustomRecovery):
-    def append(self, record):
-        _, end = self.read(self.file.read())
-        self.file.truncate(end)
-        super().append(record)
-
-
-@wrong_answer(hint="records_not_returned")
-class LogReturnsNoRecords(LogTruncatesAtStartup):
-    def records(self):
-        self.all = self.recovered
-
-
-@wrong_answer(hint="drops_intact_record")
-class LogDropsLastRecord(_CustomRecovery):
-    def read(self, data):
-        recovered, _ = super().read(data)
-        return recovered[:-1], sum(8 + len(stored) for stored in recovered[:-1])
-
-
-@wrong_answer(hint="loses_final_record")
-class LogStripsZerosAtStartup(LogTruncatesAtStartup):
-    def __init__(self, file):
-        file.truncate(len(file.read().rstrip(b"\0")))
-        super().__init__(file)

@@ -9,11 +9,10 @@ from random import Random
 from typing import Any
 
 from kvcore.custom_code import custom_code
-from kvcore.lab.checks.feedback import short_repr
+from kvcore.lab.checks.feedback import Rejected, short_repr
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.custom import LogFile
 from kvcore.viz.figure import Picture
-from kvcourse.exercises.build3_replication.run_schedule import ScheduleFailedError
 from kvcourse.exercises.lesson01_put_get.bytes_view import MAX_BYTES, bytes_view
 
 
@@ -79,7 +78,7 @@ class Machine:
             recovered = self.log.records()
         if not isinstance(recovered, Iterable):
             observed = f"records() returned {short_repr(recovered)}"
-            raise ScheduleFailedError(observed, "the records, in a list", "records_not_returned")
+            raise Rejected(observed, "the records, in a list", hint="records_not_returned")
         with custom_code():
             self.recovered = list(recovered)
         last = f", the last is {short_repr(self.recovered[-1], 30)}" if self.recovered else ""

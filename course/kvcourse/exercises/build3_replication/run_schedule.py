@@ -1,4 +1,4 @@
-"""Run scripted schedules and random walks on a learner's class, and build the verdict."""
+"""Run scripted schedules and random walks on a learner's class."""
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -6,10 +6,8 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, TypeAlias
 
-from msgspec.structs import replace
-
 from kvcore.custom_code import CustomCodeError
-from kvcore.lab.checks.feedback import Verdict, not_yet
+from kvcore.lab.checks.feedback import Rejected
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.state import Role
 from kvcore.verify.invariants import InvariantViolated
@@ -22,24 +20,17 @@ from kvcore.viz.serverlogs import LogEntry, ServerLog, server_logs
 TRACE_LINES = 60
 PEER_PREFIXES = ("SmallRaft.", "Reference.")  # error prefixes of the reference peers
 _ROLE_LABELS: dict[Role, RoleLabel] = {Role.LEADER: "leader", Role.CANDIDATE: "candidate"}
+_HARNESS_ERRORS = InvariantViolated, NotElectedError, NoMessageError, LivelockError, CustomCodeError
 WALK_HINT = "A random walk with reordered, duplicated and lost messages and restarts found this. show_trace has the shrunk run, and code that replays it. At which step does a server first break a rule?"
-
-
-class ScheduleFailedError(AssertionError):
-    """A failed expectation, with the observed behavior, required behavior and hint key."""
-
-    def __init__(self, observed: str, required: str, hint: str) -> None:
-        super().__init__(observed)
-        self.observed, self.required, self.hint = observed, required, hint
 
 
 Schedule: TypeAlias = Callable[[Callable[..., Any], int], Iterable[RaftHarness]]
 
 
 def expect(condition: bool, observed: str, required: str, hint: str) -> None:
-    """Raise `ScheduleFailedError` unless the condition holds."""
+    """Reject the answer unless the condition holds."""
     if not condition:
-        raise ScheduleFailedError(observed, required, hint)
+        raise Rejected(observed, required, hint=hint)
 
 
 def combine_schedules(schedules: Iterable[Schedule], hint: str) -> Schedule:
@@ -49,8 +40,9 @@ def combine_schedules(schedules: Iterable[Schedule], hint: str) -> Schedule:
         try:
             for schedule in schedules:
                 yield from schedule(factory, seed)
-        except ScheduleFailedError as failed:
-            raise ScheduleFailedError(failed.observed, failed.required, hint) from None
+        except Rejected as rejection:
+            rejection.hint = hint
+            raise
 
     return run_all
 
@@ -63,15 +55,15 @@ def run_schedules(
     *,
     walks: int = 0,
     elections: bool = True,
-) -> Verdict | None:
-    """Return the verdict for the first failure, or None if the class passes on every seed.
+) -> None:
+    """Reject the class at its first failure.
 
-    The verdict's score counts the schedules that pass on the failing seed. The random walks count
+    The score counts the schedules that pass on the failing seed. The random walks count
     as one more, and run only after all others pass, because a schedule has a more specific hint.
 
     Args:
         schedules: The schedules, each with the hint key for errors that `error_hints` lacks.
-            A schedule yields each harness before using it, so that a verdict can show its trace.
+            A schedule yields each harness before using it, so that a rejection can show its trace.
         factory: The learner's class.
         seeds: Each seed runs all schedules.
         error_hints: Hint keys by substring of an invariant or interface violation.
@@ -81,37 +73,51 @@ def run_schedules(
     total = len(schedules) + bool(walks)
     for seed in seeds:
         for position, (schedule, hint) in enumerate(schedules.items()):
-            if verdict := _run_schedule(schedule, factory, seed, hint, error_hints):
+            try:
+                _run_schedule(schedule, factory, seed, hint, error_hints)
+            except Rejected as rejection:
                 # Servers that never stop replying would exhaust the time limit in a timed run.
-                rest = [] if verdict.hint == "endless" else list(schedules)[position + 1 :]
+                rest = [] if rejection.hint == "endless" else list(schedules)[position + 1 :]
                 count = position + sum(_passes(later, factory, seed) for later in rest)
-                return replace(verdict, score=(count, total))
+                rejection.score = count, total
+                raise
         for walk_seed in range(seed * walks, (seed + 1) * walks):
-            if verdict := _run_walk(factory, seed, walk_seed, elections):
-                return replace(verdict, score=(total - 1, total))
-    return None
+            _run_walk(factory, walk_seed, elections, score=(total - 1, total))
 
 
 def _passes(schedule: Schedule, factory: Callable[..., Any], seed: int) -> bool:
     try:
-        return _run_schedule(schedule, factory, seed, "", {}) is None
+        _run_schedule(schedule, factory, seed, "", {})
+    except Rejected:
+        return False
     except (AssertionError, AttributeError, LookupError, TypeError, ValueError):
         return False  # The schedule relies on behavior that an earlier one has found missing.
+    return True
 
 
 def _run_walk(
-    factory: Callable[..., Any], seed: int, walk_seed: int, elections: bool
-) -> Verdict | None:
-    names = "abc" if walk_seed % 5 else "abcde"
-    make_group = partial(RaftHarness, names, factory, seed=walk_seed)
-    failure = random_walk(make_group, walk_seed, elections=elections)
-    if failure is None:
-        return None
-    required = "the properties of Raft hold, and no server stops"
-    verdict = _build_verdict(str(failure.error), required, "fails_random_walk", seed, failure.group)
-    setup = f'group = RaftHarness("{names}", {factory.__name__}, seed={walk_seed})'
-    script = "", "# To replay this run:", setup, *failure.script
-    return replace(verdict, trace=verdict.trace + script)
+    factory: Callable[..., Any], seed: int, elections: bool, score: tuple[int, int]
+) -> None:
+    names = "abc" if seed % 5 else "abcde"
+    failure = random_walk(
+        partial(RaftHarness, names, factory, seed=seed), seed, elections=elections
+    )
+    if failure is not None:
+        setup = f'group = RaftHarness("{names}", {factory.__name__}, seed={seed})'
+        raise Rejected(
+            str(failure.error),
+            "the properties of Raft hold, and no server stops",
+            hint="fails_random_walk",
+            trace=[
+                *_format_trace(failure.group),
+                "",
+                "# To replay this run:",
+                setup,
+                *failure.script,
+            ],
+            diagram=partial(_draw_logs, failure.group),
+            score=score,
+        )
 
 
 def _run_schedule(
@@ -120,34 +126,39 @@ def _run_schedule(
     seed: int,
     fallback: str,
     error_hints: Mapping[str, str],
-) -> Verdict | None:
+) -> None:
     group: RaftHarness | None = None
     try:
-        for group in schedule(factory, seed):  # noqa: B007 - the verdict needs the last one
+        for group in schedule(factory, seed):  # noqa: B007 - the rejection needs the last one
             pass
-    except ScheduleFailedError as failed:
-        return _build_verdict(failed.observed, failed.required, failed.hint, seed, group)
-    except InvariantViolated as error:
-        hint = _find_hint(error, error_hints) or fallback
-        return _build_verdict(str(error), "the properties of Raft hold", hint, seed, group)
-    except NotElectedError as error:
-        return _build_verdict(str(error), "it wins the election", "", seed, group)
-    except NoMessageError as error:
-        return _build_verdict(str(error), "a request or its reply", "", seed, group)
-    except LivelockError as error:
-        return _build_verdict(str(error), "the message exchange terminates", "endless", seed, group)
-    except CustomCodeError as error:
-        if group is not None and str(error).startswith(PEER_PREFIXES):
-            received = [line for line in group.trace if " receives from " in line]
-            observed = (
-                f"{received[-1] if received else group.trace[-1]}; it cannot process that message"
-            )
-            return _build_verdict(observed, "a valid message", "answer", seed, group)
-        is_exception = re.match(r"\S+, line \d+: ", str(error)) is not None
-        required = "no exception" if is_exception else "behavior that the interface allows"
-        hint = "error" if is_exception else _find_hint(error, error_hints) or fallback
-        return _build_verdict(f"your server has stopped: {error}", required, hint, seed, group)
-    return None
+    except (Rejected, *_HARNESS_ERRORS) as error:
+        rejection = _explain_error(error, group, _find_hint(error, error_hints) or fallback)
+        if group is not None:
+            rejection.trace, rejection.diagram = _format_trace(group), partial(_draw_logs, group)
+        raise rejection from None
+
+
+def _explain_error(error: Exception, group: RaftHarness | None, hint: str) -> Rejected:
+    text = str(error)
+    match error:
+        case Rejected():
+            return error
+        case InvariantViolated():
+            return Rejected(text, "the properties of Raft hold", hint=hint)
+        case NotElectedError():
+            return Rejected(text, "it wins the election")
+        case NoMessageError():
+            return Rejected(text, "a request or its reply")
+        case LivelockError():
+            return Rejected(text, "the message exchange terminates", hint="endless")
+    if group is not None and text.startswith(PEER_PREFIXES):
+        received = [line for line in group.trace if " receives from " in line]
+        observed = f"{(received or group.trace)[-1]}; it cannot process that message"
+        return Rejected(observed, "a valid message", hint="answer")
+    observed = f"your server has stopped: {text}"
+    if re.match(r"\S+, line \d+: ", text):
+        return Rejected(observed, "no exception", hint="error")
+    return Rejected(observed, "behavior that the interface allows", hint=hint)
 
 
 def format_logs(group: RaftHarness) -> list[str]:
@@ -170,12 +181,8 @@ def _find_hint(error: Exception, error_hints: Mapping[str, str]) -> str:
     return next((hint for substring, hint in error_hints.items() if substring in str(error)), "")
 
 
-def _build_verdict(
-    observed: str, required: str, hint: str, seed: int, group: RaftHarness | None
-) -> Verdict:
-    trace = [*group.trace[-TRACE_LINES:], *format_logs(group)] if group else []
-    diagram = partial(_draw_logs, group) if group else None
-    return not_yet(observed, required, seed=seed, hint=hint, trace=trace, diagram=diagram)
+def _format_trace(group: RaftHarness) -> tuple[str, ...]:
+    return *group.trace[-TRACE_LINES:], *format_logs(group)
 
 
 def _draw_logs(group: RaftHarness) -> Picture:

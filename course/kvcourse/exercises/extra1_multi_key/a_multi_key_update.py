@@ -22,10 +22,10 @@ from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_interleaving
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.player.call_text import describe
 from kvcore.sim.interleavings import Interleavings
@@ -79,40 +79,28 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     def run(scenario: Scenario) -> None:
         in_simulation(_run_scenario, learner, scenario, seed=seed)
 
-    try:
-        run(_check_sequential_saves)
-        run(_check_crashes)
-        counts = []
-        for race in (_check_concurrent_reader, _check_concurrent_writers):
-            orders = Interleavings(MAX_INTERLEAVINGS)
-            while orders.more():
-                run(partial(race, pick=orders.pick))
-            counts.append(orders.count)
-        run(_check_stale_saves)
-        run(_check_write_order)
-    except _WrongAnswerError as error:
-        return error.verdict
+    run(_check_sequential_saves)
+    run(_check_crashes)
+    counts = []
+    for race in (_check_concurrent_reader, _check_concurrent_writers):
+        orders = Interleavings(MAX_INTERLEAVINGS)
+        while orders.more():
+            run(partial(race, pick=orders.pick))
+        counts.append(orders.count)
+    run(_check_stale_saves)
+    run(_check_write_order)
     return passed(
         f"a crash before each request, {counts[0]} interleavings with a reader, "
         f"{counts[1]} with another writer, stale revisions"
     )
 
 
-class _WrongAnswerError(Exception):
-    """Ends the check at the first failing run."""
-
-    def __init__(self, verdict: Verdict) -> None:
-        super().__init__(verdict.observed)
-        self.verdict = verdict
-
-
 class _Site:
     """A bucket with a saved page, and the clients that call the learner's functions on it."""
 
-    def __init__(self, cluster: BaseCluster, learner: Any, seed: int) -> None:
+    def __init__(self, cluster: BaseCluster, learner: Any) -> None:
         self._cluster = cluster
         self._save_page, self._load_page = learner
-        self._seed = seed
         self._clients: dict[str, Client] = {}
         self._handles: dict[str, KeyValue] = {}
         self._recorder: ExchangeRecorder
@@ -231,14 +219,12 @@ class _Site:
             observed = f"A writes {short_repr(last_key)} after the pointer"
             raise self.fail(observed, "both parts before the pointer", "pointer_first")
 
-    def fail(self, observed: str, required: str, hint: str) -> _WrongAnswerError:
+    def fail(self, observed: str, required: str, hint: str) -> Rejected:
         """Return the error to raise, with the recorded requests as its trace and diagram."""
         exchanges = tuple(self._recorder.exchanges)
         trace = [describe(exchange).text for exchange in exchanges]
         diagram = defer_interleaving(exchanges, label_keys=True)
-        return _WrongAnswerError(
-            not_yet(observed, required, seed=self._seed, hint=hint, trace=trace, diagram=diagram)
-        )
+        return Rejected(observed, required, hint=hint, trace=trace, diagram=diagram)
 
     def _list_requests(self) -> dict[str, list[KeyRequest]]:
         requests: dict[str, list[KeyRequest]] = {}
@@ -280,8 +266,8 @@ def _read_counters(function: object) -> dict[str, int]:
     }
 
 
-async def _run_scenario(cluster: BaseCluster, learner: Any, scenario: Scenario, seed: int) -> None:
-    site = _Site(cluster, learner, seed)
+async def _run_scenario(cluster: BaseCluster, learner: Any, scenario: Scenario, _seed: int) -> None:
+    site = _Site(cluster, learner)
     await site.open()
     await site.start_from(OLD_PAGE)
     await scenario(site)
@@ -409,177 +395,3 @@ async def load_with_content_hashes(kv):
     pointer = await kv.get("current")
     html, css = await asyncio.gather(*map(kv.get, json.loads(pointer.value)))
     return html.value, css.value, pointer.revision
-
-
-# Wrong answers, which test the check.
-
-
-async def _put_parts(kv, version, html, css):
-    await kv.put(f"html.{version}", html)
-    await kv.put(f"css.{version}", css)
-
-
-async def _switch_pointer(kv, version, revision):
-    try:
-        await kv.update("current", version.encode(), last=revision)
-    except KeyWrongLastSequenceError:
-        return False
-    return True
-
-
-@wrong_answer(hint="single_value", part="save_page")
-async def save_both_in_the_pointer(kv, html, css, revision):
-    return await _switch_pointer(kv, json.dumps([html.decode(), css.decode()]), revision)
-
-
-@wrong_answer(hint="overwrites_in_place", part="save_page")
-async def save_in_place(kv, html, css, revision):
-    await _put_parts(kv, "live", html, css)
-    return await _switch_pointer(kv, "live", revision)
-
-
-@wrong_answer(hint="overwrites_in_place", part="save_page")
-async def save_named_after_html_only(kv, html, css, revision):
-    version = hashlib.sha256(html).hexdigest()
-    await _put_parts(kv, version, html, css)
-    return await _switch_pointer(kv, version, revision)
-
-
-@wrong_answer(hint="pointer_first", part="save_page")
-async def save_pointer_first(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    if not await _switch_pointer(kv, version, revision):
-        return False
-    await _put_parts(kv, version, html, css)
-    return True
-
-
-@wrong_answer(hint="pointer_first", part="save_page")
-async def save_sends_pointer_with_parts(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    is_saved, *_ = await asyncio.gather(
-        _switch_pointer(kv, version, revision),
-        kv.put(f"html.{version}", html),
-        kv.put(f"css.{version}", css),
-    )
-    return is_saved
-
-
-@wrong_answer(hint="unconditional_pointer", part="save_page")
-async def save_puts_pointer(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    await _put_parts(kv, version, html, css)
-    await kv.put("current", version.encode())
-    return True
-
-
-@wrong_answer(hint="unconditional_pointer", part="save_page")
-async def save_checks_then_puts_pointer(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    await _put_parts(kv, version, html, css)
-    if revision and (await kv.get("current")).revision != revision:
-        return False
-    await kv.put("current", version.encode())
-    return True
-
-
-@wrong_answer(hint="part_names_collide", part="save_page")
-async def save_named_after_revision(kv, html, css, revision):
-    await _put_parts(kv, revision + 1, html, css)
-    return await _switch_pointer(kv, str(revision + 1), revision)
-
-
-@wrong_answer(hint="blocked_by_crashed_save", part="save_page")
-async def save_creates_parts_named_after_revision(kv, html, css, revision):
-    try:
-        await kv.create(f"html.{revision}", html)
-        await kv.create(f"css.{revision}", css)
-    except KeyWrongLastSequenceError:
-        return False
-    return await _switch_pointer(kv, str(revision), revision)
-
-
-@wrong_answer(hint="deletes_old_parts", part="save_page")
-async def save_then_delete_old_html(kv, html, css, revision):
-    old_version = (await kv.get("current")).value.decode() if revision else ""
-    version = uuid.uuid4().hex
-    await _put_parts(kv, version, html, css)
-    is_saved = await _switch_pointer(kv, version, revision)
-    if is_saved and old_version:
-        await kv.delete(f"html.{old_version}")
-    return is_saved
-
-
-@wrong_answer(hint="deletes_shared_part", part="save_page")
-async def save_deletes_rejected_hash(kv, html, css, revision):
-    version = hashlib.sha256(html + css).hexdigest()
-    await _put_parts(kv, version, html, css)
-    is_saved = await _switch_pointer(kv, version, revision)
-    if not is_saved:
-        await kv.delete(f"html.{version}")
-    return is_saved
-
-
-_versions = itertools.count(1)
-
-
-@wrong_answer(hint="local_counter", part="save_page")
-async def save_named_after_counter(kv, html, css, revision):
-    version = str(next(_versions))
-    await _put_parts(kv, version, html, css)
-    return await _switch_pointer(kv, version, revision)
-
-
-@wrong_answer(hint="mishandles_rejection", part="save_page")
-async def save_always_true(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    await _put_parts(kv, version, html, css)
-    await _switch_pointer(kv, version, revision)
-    return True
-
-
-@wrong_answer(hint="mishandles_rejection", part="save_page")
-async def save_raises_rejection(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    await _put_parts(kv, version, html, css)
-    await kv.update("current", version.encode(), last=revision)
-    return True
-
-
-@wrong_answer(hint="never_finishes", part="save_page")
-async def save_retries_forever(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    await _put_parts(kv, version, html, css)
-    while not await _switch_pointer(kv, version, revision):
-        pass
-    return True
-
-
-@wrong_answer(hint="rejects_valid_save", part="save_page")
-async def save_omits_revision(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    await _put_parts(kv, version, html, css)
-    return await _switch_pointer(kv, version, None)
-
-
-@wrong_answer(hint="rereads_pointer", part="load_page")
-async def load_reads_pointer_per_part(kv):
-    parts = []
-    for name in ("html", "css"):
-        pointer = await kv.get("current")
-        parts.append((await kv.get(f"{name}.{pointer.value.decode()}")).value)
-    return *parts, pointer.revision
-
-
-@wrong_answer(hint="rereads_pointer", part="load_page")
-async def load_rereads_revision(kv):
-    version = (await kv.get("current")).value.decode()
-    html, css = await kv.get(f"html.{version}"), await kv.get(f"css.{version}")
-    return html.value, css.value, (await kv.get("current")).revision
-
-
-@wrong_answer(hint="wrong_load_result", part="load_page")
-async def load_returns_part_revision(kv):
-    version = (await kv.get("current")).value.decode()
-    html, css = await kv.get(f"html.{version}"), await kv.get(f"css.{version}")
-    return html.value, css.value, css.revision

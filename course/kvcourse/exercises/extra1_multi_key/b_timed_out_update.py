@@ -18,10 +18,10 @@ from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.player.call_text import describe
 from kvcore.sim.network.exchange_recorder import ExchangeRecorder
@@ -86,9 +86,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     count = 0
     for seed in seeds:
         for case in CASES:
-            verdict = in_simulation(_check_case, learner, case, seed=seed)
-            if verdict is not None:
-                return verdict
+            in_simulation(_check_case, learner, case, seed=seed)
             count += 1
     return passed(
         f"{len(CASES)} timeout scenarios (three undecidable by reads), {count} runs in total"
@@ -108,9 +106,7 @@ class _TimeoutSetup(Struct):
     words: list[str]
 
 
-async def _check_case(
-    cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, seed: int
-) -> Verdict | None:
+async def _check_case(cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, seed: int) -> None:
     rng = Random(f"{seed}/{case.name}")
     writer = await cluster.connect(allow_reconnect=False)
     kv = await writer.jetstream().create_key_value(bucket="flags", history=case.history)
@@ -138,14 +134,13 @@ async def _check_case(
         case, result, wrote=wrote, stored=stored, is_unchanged=is_unchanged, is_newest=is_newest
     )
     if hint is None:
-        return None
+        return
     steps = [
         describe(exchange) for exchange in recorder.exchanges if "CONSUMER" not in exchange.subject
     ]
-    return not_yet(
+    raise Rejected(
         f"{case.description}: outcome_of(kv, {KEY!r}, {setup.my_value!r}, {revision}) returned {short_repr(result)}",
         _describe_requirement(case, hint),
-        seed=seed,
         hint=hint,
         trace=[
             f"case {case.name}: {case.description}",
@@ -299,93 +294,3 @@ async def outcome_of_force_outcome(kv, key, my_value, revision):
     except KeyWrongLastSequenceError:
         return await outcome_of_force_outcome(kv, key, my_value, revision)
     return "not done"
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="treats_timeout_as_failure")
-async def outcome_of_always_not_done(kv, key, my_value, revision):
-    return "not done"
-
-
-@wrong_answer(hint="needlessly_unknown")
-async def outcome_of_always_unknown(kv, key, my_value, revision):
-    return "unknown"
-
-
-@wrong_answer(hint="checks_only_newest")
-async def outcome_of_checks_only_latest_value(kv, key, my_value, revision):
-    return "done" if (await kv.get(key)).value == my_value else "not done"
-
-
-@wrong_answer(hint="overlooks_delayed_request")
-async def outcome_of_overlooks_delayed_request(kv, key, my_value, revision):
-    entries = await kv.history(key)
-    return "done" if my_value in [entry.value for entry in entries] else "not done"
-
-
-@wrong_answer(hint="overlooks_trimmed_history")
-async def outcome_of_trusts_first_retained_entry(kv, key, my_value, revision):
-    later_entries = [entry for entry in await kv.history(key) if entry.revision > revision]
-    if not later_entries:
-        return "unknown"
-    return "done" if later_entries[0].value == my_value else "not done"
-
-
-@wrong_answer(hint="overlooks_own_write")
-async def outcome_of_resends_update(kv, key, my_value, revision):
-    try:
-        await kv.update(key, my_value, last=revision)
-    except KeyWrongLastSequenceError:
-        return "not done"
-    return "done"
-
-
-@wrong_answer(hint="writes_twice")
-async def outcome_of_rewrites_at_latest_revision(kv, key, my_value, revision):
-    entry = await kv.get(key)
-    await kv.update(key, my_value, last=entry.revision)
-    return "done"
-
-
-@wrong_answer(hint="claims_rival_write")
-async def outcome_of_treats_any_write_as_own(kv, key, my_value, revision):
-    return "done" if (await kv.get(key)).revision > revision else "unknown"
-
-
-@wrong_answer(hint="overwrites_rival")
-async def outcome_of_overwrites_other_write(kv, key, my_value, revision):
-    if (await kv.get(key)).value != my_value:
-        await kv.put(key, my_value)
-    return "done"
-
-
-@wrong_answer(hint="needlessly_unknown")
-async def outcome_of_checks_only_next_revision(kv, key, my_value, revision):
-    try:
-        entry = await kv.get(key, revision=revision + 1)
-    except KeyNotFoundError:
-        return "unknown"
-    return "done" if entry.value == my_value else "not done"
-
-
-@wrong_answer(hint="checks_only_newest")
-async def outcome_of_treats_overwritten_as_failed(kv, key, my_value, revision):
-    entry = await kv.get(key)
-    if entry.value == my_value:
-        return "done"
-    return "not done" if entry.revision > revision else "unknown"
-
-
-@wrong_answer(hint="overlooks_trimmed_history")
-async def outcome_of_overlooks_trimmed_history(kv, key, my_value, revision):
-    entries = await kv.history(key)
-    if my_value in [entry.value for entry in entries]:
-        return "done"
-    return "not done" if entries[-1].revision > revision else "unknown"
-
-
-@wrong_answer(hint="wrong_return_value")
-async def outcome_of_returns_bool(kv, key, my_value, revision):
-    return (await kv.get(key)).value == my_value

@@ -4,9 +4,9 @@ import math
 from collections.abc import Iterable
 from typing import Any
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.lesson04_elections.election_trials import elections, start_group
 
@@ -40,16 +40,13 @@ def check(election_timeout: Any, seeds: Iterable[int]) -> Verdict:
     """Check the timeouts in healthy groups, then in groups whose leader has crashed."""
     required = "(shortest, longest) in seconds, both above 0"
     if not _is_valid_range(election_timeout):
-        return not_yet(
+        raise Rejected(
             f"election_timeout is {short_repr(election_timeout)}", required, hint="invalid_range"
         )
     shortest, longest = election_timeout
     for seed in seeds:
-        verdict = _check_stability(shortest, longest, seed) or _check_failover(
-            shortest, longest, seed
-        )
-        if verdict is not None:
-            return verdict
+        _check_stability(shortest, longest, seed)
+        _check_failover(shortest, longest, seed)
     return passed(f"{HEALTHY_SECONDS} s with message loss and {ELECTIONS_COUNT} elections per seed")
 
 
@@ -67,22 +64,20 @@ def _run_healthy(timeout: tuple[float, float], seed: int, loss: float) -> RaftHa
     return group
 
 
-def _check_stability(shortest: float, longest: float, seed: int) -> Verdict | None:
+def _check_stability(shortest: float, longest: float, seed: int) -> None:
     for loss, hint in ((0.0, "shorter_than_heartbeat"), (LOSS, "no_margin_for_loss")):
         group = _run_healthy((shortest, longest), seed, loss)
         if group.timeouts > MAX_EXPIRED_TIMERS:
             lost = f", {loss:.0%} of messages lost" if loss else ""
-            return not_yet(
+            raise Rejected(
                 f"all servers healthy{lost}: {group.timeouts} timers expired in {group.elapsed:.1f} s, {max(0, len(group.elected) - 1)} needless elections",
                 f"at most {MAX_EXPIRED_TIMERS} in {HEALTHY_SECONDS} s; heartbeats come every {HEARTBEAT} s",
-                seed=seed,
                 hint=hint,
                 trace=group.trace[:16],
             )
-    return None
 
 
-def _check_failover(shortest: float, longest: float, seed: int) -> Verdict | None:
+def _check_failover(shortest: float, longest: float, seed: int) -> None:
     first = (seed - 1) * ELECTIONS_COUNT + 1
     results = elections(
         ELECTIONS_COUNT,
@@ -94,38 +89,22 @@ def _check_failover(shortest: float, longest: float, seed: int) -> Verdict | Non
     split = [result for result in results if result.terms > 1]
     slow = [result for result in results if result.seconds > SLOW_SECONDS]
     if len(split) > MAX_SPLIT_VOTES:
-        return not_yet(
+        raise Rejected(
             f"{len(split)} of {len(results)} elections had a split vote and needed another term",
             f"at most {MAX_SPLIT_VOTES} of {len(results)}",
-            seed=seed,
             hint="no_jitter" if shortest == longest else "too_little_jitter",
             trace=max(split, key=lambda result: result.terms).trace[-16:],
         )
     if len(slow) > len(results) // 20:
-        return not_yet(
+        raise Rejected(
             f"{len(slow)} of {len(results)} elections took more than {SLOW_SECONDS} s",
             f"at most {len(results) // 20} of {len(results)}",
-            seed=seed,
             hint="timeout_too_long",
             trace=max(slow, key=lambda result: result.seconds).trace[-16:],
         )
-    return None
 
 
 # Solutions, which `reveal` prints.
 
 election_timeout_six_heartbeats = solution((1.2, 2.4))
 election_timeout_wider_range = solution((1.0, 3.0))
-
-
-# Wrong answers, which test the check.
-
-
-election_timeout_no_jitter = wrong_answer((1.2, 1.2), hint="no_jitter")
-election_timeout_little_jitter = wrong_answer((1.2, 1.23), hint="too_little_jitter")
-election_timeout_quick = wrong_answer((0.06, 0.15), hint="shorter_than_heartbeat")
-election_timeout_milliseconds = wrong_answer((1200, 2400), hint="timeout_too_long")
-election_timeout_one_heartbeat = wrong_answer((0.3, 0.6), hint="no_margin_for_loss")
-election_timeout_too_long = wrong_answer((5.0, 10.0), hint="timeout_too_long")
-election_timeout_backwards = wrong_answer((2.4, 1.2), hint="invalid_range")
-election_timeout_infinite = wrong_answer((1.2, float("inf")), hint="invalid_range")

@@ -14,16 +14,15 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_logs, defer_violation
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.searches import Searches, search
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log
 from kvcore.raft.messages import AppendEntries
 from kvcore.raft.rules import PAPER, Rules
-from kvcore.structs import FrozenStruct
 from kvcore.verify.model_checker import Bounds, ModelChecker, describe_message
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.lesson05_commit.a_commit_rule import find_lost_commit, skip_setup
@@ -36,22 +35,6 @@ SEARCHES: Searches = (
 )
 
 MESSAGES_COUNT = 200
-
-
-class AppendMistake(FrozenStruct):
-    """An incorrect result of the append rule, with the key of its hint."""
-
-    observed: str
-    required: str
-    hint: str
-
-
-class AppendMistakeError(ValueError):
-    """Stops the model checker when the append rule returns an incorrect result."""
-
-    def __init__(self, mistake: AppendMistake) -> None:
-        super().__init__(mistake.observed)
-        self.mistake = mistake
 
 
 @exercise(
@@ -79,18 +62,11 @@ def check(rule: Rule, seeds: Iterable[int]) -> Verdict:
     count, states = 0, 0
     for seed in seeds:
         for label, schedule in _SCHEDULES.items():
-            verdict = _run_schedule(label, schedule, rule, seed)
-            if verdict is not None:
-                return verdict
+            _run_schedule(label, schedule, rule, seed)
             count += 1
-        verdict = _check_batches(rule, seed)
-        if verdict is not None:
-            return verdict
+        _check_batches(rule, seed)
         if not states:
-            result = _model_check(rule, seed)
-            if isinstance(result, Verdict):
-                return result
-            states = result
+            states = _model_check(rule)
     return passed(f"logs match in {count} schedules and {states} states of three servers")
 
 
@@ -99,7 +75,7 @@ class MonitoredGroup:
 
     def __init__(self, rule: Rule, names: tuple[str, ...]) -> None:
         self._rule = rule
-        self.mistake: AppendMistake | None = None
+        self.mistake: Rejected | None = None
         self.group = RaftHarness(
             sorted(names), rules=self._build_rules, batching=False, check_invariants=False
         )
@@ -110,49 +86,61 @@ class MonitoredGroup:
         ) -> int | None:
             actual: int | None = from_numpy(self._rule(log, previous_index, previous_term, entries))
             commit = self.group.state(name).commit
-            mistake = find_mistake(actual, log, (previous_index, previous_term, entries), commit)
-            if mistake is not None and self.mistake is None:
-                call_text = f"{name}, with {describe_call(log, previous_index, entries)}"
-                self.mistake = replace(mistake, observed=call_text + mistake.observed)
+            message = previous_index, previous_term, entries
+            self.mistake = self.mistake or find_mistake(actual, log, message, commit, name)
             return actual
 
         return replace(PAPER, append_entries=checked_rule)
 
 
 def find_mistake(
-    actual: object, log: Log, message: tuple[int, int, tuple[Entry, ...]], commit: int
-) -> AppendMistake | None:
+    actual: object,
+    log: Log,
+    message: tuple[int, int, tuple[Entry, ...]],
+    commit: int,
+    server: str = "a server",
+) -> Rejected | None:
     """Return the mistake in the rule's result, or None if the result is harmless."""
     previous, term, entries = message
     expected = PAPER.append_entries(log, previous, term, entries)
+    received = format_entries(entries) or "nothing"
+    call = f"{server}, with log {format_entries(log.entries)} (index.term), receives {received} after {previous} and returns"
     if actual is not None and type(actual) is not int:
-        return AppendMistake(f"{short_repr(actual)}", "an index or None", "wrong_return_type")
+        return Rejected(
+            f"{call} {short_repr(actual)}", "an index or None", hint="wrong_return_type"
+        )
     if actual == expected:
         return None
     if expected is None:
         hint = "accepts_log_gap" if previous > log.last_index else "ignores_previous_term"
-        return AppendMistake(f"{actual}", "None, to reject the message", hint)
+        return Rejected(f"{call} {actual}", "None, to reject the message", hint=hint)
     if actual is None:
-        return AppendMistake(
-            "None", f"{expected}: the logs match up to that index", "rejects_matching_log"
+        return Rejected(
+            f"{call} None",
+            f"{expected}: the logs match up to that index",
+            hint="rejects_matching_log",
         )
     if actual > expected:
-        return AppendMistake(
-            f"{actual}",
+        return Rejected(
+            f"{call} {actual}",
             f"{expected}: entry {expected + 1} is not the leader's",
-            "keeps_conflicting_entries",
+            hint="keeps_conflicting_entries",
         )
     if actual < min(commit, previous + len(entries)):
         description = f"{actual}, which truncates committed entry {actual + 1}"
-        return AppendMistake(
-            description, f"{expected}: keep matching entries", "truncates_committed_entry"
+        return Rejected(
+            f"{call} {description}",
+            f"{expected}: keep matching entries",
+            hint="truncates_committed_entry",
         )
     if actual < previous or previous + len(entries) < expected:
         description = (
             f"{actual}, which truncates {expected - max(actual, previous + len(entries))} too many"
         )
-        return AppendMistake(
-            description, f"{expected}: these entries do not conflict", "truncates_on_old_message"
+        return Rejected(
+            f"{call} {description}",
+            f"{expected}: these entries do not conflict",
+            hint="truncates_on_old_message",
         )
     return None
 
@@ -162,16 +150,10 @@ def format_entries(entries: Iterable[Entry]) -> str:
     return " ".join(f"{entry.index}.{entry.term}" for entry in entries)
 
 
-def describe_call(log: Log, previous: int, entries: tuple[Entry, ...]) -> str:
-    """Describe a call of the rule. The caller appends the result."""
-    description = format_entries(entries) or "nothing"
-    return f"log {format_entries(log.entries)} (index.term), receives {description} after {previous} and returns "
-
-
 AppendSchedule: TypeAlias = Callable[[RaftHarness, tuple[str, ...], Random], None]
 
 
-def _run_schedule(label: str, schedule: AppendSchedule, rule: Rule, seed: int) -> Verdict | None:
+def _run_schedule(label: str, schedule: AppendSchedule, rule: Rule, seed: int) -> None:
     rng = Random(f"x3a/{seed}/{label}")
     names = tuple(rng.sample("abc", 3))
     monitor = MonitoredGroup(rule, names)
@@ -186,7 +168,7 @@ def _run_schedule(label: str, schedule: AppendSchedule, rule: Rule, seed: int) -
         if monitor.mistake is None:
             raise
     if monitor.mistake is None:
-        return None
+        return
     consequence = find_lost_commit(monitor.group) or consequence
     trace = [
         *_fold_repeats(skip_setup(monitor.group.trace)),
@@ -196,15 +178,8 @@ def _run_schedule(label: str, schedule: AppendSchedule, rule: Rule, seed: int) -
         f"  {name}  {format_entries(monitor.group.state(name).log.entries)}"
         for name in sorted(names)
     ]
-    mistake = monitor.mistake
-    return not_yet(
-        mistake.observed,
-        mistake.required,
-        seed=seed,
-        hint=mistake.hint,
-        trace=trace,
-        diagram=defer_logs(monitor.group),
-    )
+    monitor.mistake.trace, monitor.mistake.diagram = tuple(trace), defer_logs(monitor.group)
+    raise monitor.mistake
 
 
 def _fold_repeats(lines: list[str]) -> list[str]:
@@ -320,7 +295,7 @@ def _redeliver(group: RaftHarness, current: str, old: object, leader: str, laggi
     group.exchange(lagging, current)
 
 
-def _check_batches(rule: Rule, seed: int) -> Verdict | None:
+def _check_batches(rule: Rule, seed: int) -> None:
     """Check random logs against multi-entry messages, which the schedules don't cover."""
     rng = Random(f"x3a/{seed}/several")
     for _ in range(MESSAGES_COUNT):
@@ -332,18 +307,9 @@ def _check_batches(rule: Rule, seed: int) -> Verdict | None:
         previous = rng.randint(0, leader_log.last_index)
         entries = leader_log.entries[previous : rng.randint(previous, leader_log.last_index)]
         message = previous, leader_log.term(previous), entries
-        mistake = find_mistake(
-            from_numpy(rule(follower_log, *message)),
-            follower_log,
-            message,
-            rng.randint(0, len(shared)),
-        )
-        if mistake is not None:
-            observed = (
-                f"a server, with {describe_call(follower_log, previous, entries)}{mistake.observed}"
-            )
-            return not_yet(observed, mistake.required, seed=seed, hint=mistake.hint)
-    return None
+        actual = from_numpy(rule(follower_log, *message))
+        if mistake := find_mistake(actual, follower_log, message, rng.randint(0, len(shared))):
+            raise mistake
 
 
 def _build_log(terms: list[int]) -> Log:
@@ -351,37 +317,25 @@ def _build_log(terms: list[int]) -> Log:
     return Log(first=1, entries=tuple(Entry(i, t, EntryKind.COMMAND, b"") for i, t in numbered))
 
 
-def _model_check(rule: Rule, seed: int) -> Verdict | int:
-    """Return the number of states explored, or a verdict with the shortest counterexample."""
+def _model_check(rule: Rule) -> int:
+    """Return the number of states explored, or reject the rule with the shortest counterexample."""
 
     def checked_rule(
         log: Log, previous_index: int, previous_term: int, entries: tuple[Entry, ...]
     ) -> int | None:
         actual: int | None = from_numpy(rule(log, previous_index, previous_term, entries))
-        mistake = find_mistake(actual, log, (previous_index, previous_term, entries), 0)
-        if mistake is not None:
-            call_text = f"a server, with {describe_call(log, previous_index, entries)}"
-            raise AppendMistakeError(replace(mistake, observed=call_text + mistake.observed))
+        if mistake := find_mistake(actual, log, (previous_index, previous_term, entries), 0):
+            raise mistake
         return actual
 
     rules = replace(PAPER, append_entries=checked_rule)
-    try:
-        result = search(SEARCHES, lambda bounds: ModelChecker(3, rules, bounds))
-    except AppendMistakeError as error:
-        mistake = error.mistake
-        return not_yet(mistake.observed, mistake.required, seed=seed, hint=mistake.hint)
-    if result.counterexample is None:
+    result = search(SEARCHES, lambda bounds: ModelChecker(3, rules, bounds))
+    if (counterexample := result.counterexample) is None:
         return result.states
-    counterexample = result.counterexample
-    observed, lines = (
+    raise Rejected(
         f"{counterexample.name}: {counterexample.evidence}",
-        str(counterexample).splitlines(),
-    )
-    return not_yet(
-        observed,
         "no committed entry is lost",
-        seed=seed,
-        trace=lines,
+        trace=str(counterexample).splitlines(),
         diagram=defer_violation(counterexample),
     )
 
@@ -409,118 +363,3 @@ def append_entries_matching_prefix(log, previous_index, previous_term, entries):
     if all(same):
         return log.last_index
     return previous_index + same.index(False)
-
-
-# Wrong answers, which test the check.
-
-
-def _last_index_to_keep(log, entries):
-    for entry in entries:
-        if log.term(entry.index) != entry.term:
-            return entry.index - 1
-    return log.last_index
-
-
-@wrong_answer(hint="accepts_log_gap")
-def append_entries_never_rejects(log, previous_index, previous_term, entries):
-    return _last_index_to_keep(log, entries)
-
-
-@wrong_answer(hint="ignores_previous_term")
-def append_entries_checks_only_for_gap(log, previous_index, previous_term, entries):
-    return None if previous_index > log.last_index else _last_index_to_keep(log, entries)
-
-
-@wrong_answer(hint="keeps_conflicting_entries")
-def append_entries_never_truncates(log, previous_index, previous_term, entries):
-    return log.last_index if log.term(previous_index) == previous_term else None
-
-
-@wrong_answer(hint="keeps_conflicting_entries")
-def append_entries_keeps_one_too_many(log, previous_index, previous_term, entries):
-    if log.term(previous_index) != previous_term:
-        return None
-    return min(_last_index_to_keep(log, entries) + 1, log.last_index)
-
-
-@wrong_answer(hint="keeps_conflicting_entries")
-def append_entries_ignores_term_conflicts(log, previous_index, previous_term, entries):
-    if log.term(previous_index) != previous_term:
-        return None
-    new = [entry.index for entry in entries if entry.index > log.last_index]
-    return new[0] - 1 if new else log.last_index
-
-
-@wrong_answer(hint="keeps_conflicting_entries")
-def append_entries_checks_only_first_entry(log, previous_index, previous_term, entries):
-    if log.term(previous_index) != previous_term:
-        return None
-    return _last_index_to_keep(log, entries[:1])
-
-
-@wrong_answer(hint="keeps_conflicting_entries")
-def append_entries_checks_only_last_entry(log, previous_index, previous_term, entries):
-    if log.term(previous_index) != previous_term:
-        return None
-    return _last_index_to_keep(log, entries[-1:])
-
-
-@wrong_answer(hint="rejects_matching_log")
-def append_entries_rejects_earlier_terms(log, previous_index, previous_term, entries):
-    is_old = bool(entries) and entries[0].term < log.last_term
-    return (
-        None
-        if log.term(previous_index) != previous_term or is_old
-        else _last_index_to_keep(log, entries)
-    )
-
-
-@wrong_answer(hint="rejects_matching_log")
-def append_entries_rejects_conflict(log, previous_index, previous_term, entries):
-    if log.term(previous_index) != previous_term:
-        return None
-    kept = _last_index_to_keep(log, entries)
-    return kept if kept == log.last_index else None
-
-
-@wrong_answer(hint="rejects_matching_log")
-def append_entries_only_at_end(log, previous_index, previous_term, entries):
-    is_end = (log.last_index, log.last_term) == (previous_index, previous_term)
-    return previous_index if is_end else None
-
-
-@wrong_answer(hint="truncates_committed_entry")
-def append_entries_always_truncates(log, previous_index, previous_term, entries):
-    return previous_index if log.term(previous_index) == previous_term else None
-
-
-@wrong_answer(hint="truncates_committed_entry")
-def append_entries_truncates_unless_heartbeat(log, previous_index, previous_term, entries):
-    if log.term(previous_index) != previous_term:
-        return None
-    return previous_index if entries else log.last_index
-
-
-@wrong_answer(hint="truncates_on_old_message")
-def append_entries_truncates_on_old_message(log, previous_index, previous_term, entries):
-    if log.term(previous_index) != previous_term:
-        return None
-    return min(_last_index_to_keep(log, entries), previous_index + len(entries))
-
-
-@wrong_answer(hint="truncates_on_old_message")
-def append_entries_truncates_on_heartbeat(log, previous_index, previous_term, entries):
-    if log.term(previous_index) != previous_term:
-        return None
-    return _last_index_to_keep(log, entries) if entries else previous_index
-
-
-@wrong_answer(hint="wrong_return_type")
-def append_entries_returns_bool(log, previous_index, previous_term, entries):
-    return log.term(previous_index) == previous_term
-
-
-@wrong_answer(hint="wrong_return_type")
-def append_entries_returns_new_log(log, previous_index, previous_term, entries):
-    kept = [entry for entry in log.entries if entry.index <= previous_index]
-    return (*kept, *entries)

@@ -7,13 +7,11 @@ acknowledged writes with the final log.
 from collections.abc import Iterable
 from typing import Any
 
-from msgspec.structs import replace
-
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import DeferredDiagram
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, VerdictStatus, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.quiz import Question, grade_quiz
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log
@@ -75,28 +73,27 @@ _TERM, _COMMIT = 2, 3
 def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Check the rule on fixed inputs and in an isolated leader, then grade the diagnosis."""
     at_append, violated = learner
-    failure = _check_fixed_inputs(at_append)
-    if failure is not None:
-        return failure
+    _check_fixed_inputs(at_append)
     trace: tuple[str, ...] = ()
     first = 0
     diagram: DeferredDiagram | None = None
     for seed in seeds:
         trial = try_rule(at_append, seed)
         if not trial.has_lost_writes:
-            return not_yet(
+            raise Rejected(
                 f"the put at the isolated leader was {trial.put_outcome}, and no acked write was lost",
                 "a rule that loses an acked write",
-                seed=seed,
                 hint="waits_for_majority",
                 trace=trial.lines(),
                 diagram=trial.draw,
             )
         trace, first = trace or tuple(trial.lines()), first or seed
         diagram = diagram or trial.draw
-    verdict = grade_quiz(violated, _QUESTIONS, "violated", "")
-    if verdict.status is not VerdictStatus.PASS:
-        return replace(verdict, seed=first, trace=trace, diagram=diagram)
+    try:
+        grade_quiz(violated, _QUESTIONS, "violated", "")
+    except Rejected as rejection:
+        rejection.trace, rejection.diagram = trace, diagram
+        raise
     lost = next(line for line in trace if line.startswith("lost"))
     return passed(
         f"data loss with every seed, first with seed {first}: {lost.partition(', and')[0]}",
@@ -104,7 +101,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     )
 
 
-def _check_fixed_inputs(rule: Rule) -> Verdict | None:
+def _check_fixed_inputs(rule: Rule) -> None:
     """Call the rule directly, for a leader with 7 entries in the middle of `matches`."""
     required = "7: the leader's last index, without waiting for followers"
     for others in ((3, 3, 3, 3), (7, 3, 3, 3), (7, 7, 3, 3)):
@@ -112,7 +109,7 @@ def _check_fixed_inputs(rule: Rule) -> Verdict | None:
         actual = from_numpy(rule(matches, _LOG, _TERM, _COMMIT))
         if type(actual) is int and actual == _LOG.last_index:
             if others == (3, 3, 3, 3):
-                return None
+                return
             hint = "waits_for_one_follower" if others == (7, 3, 3, 3) else "waits_for_majority"
             if (
                 hint == "waits_for_one_follower"
@@ -120,15 +117,15 @@ def _check_fixed_inputs(rule: Rule) -> Verdict | None:
             ):
                 hint = "assumes_leader_position"
             observed = f"with {matches} it commits {actual}, with (3, 3, 7, 3, 3) only {_COMMIT}"
-            return not_yet(observed, required, hint=hint)
+            raise Rejected(observed, required, hint=hint)
         if type(actual) is not int:
-            return not_yet(
+            raise Rejected(
                 f"at_append({matches}, …) returned {short_repr(actual)}",
                 "a number",
                 hint="wrong_return_type",
             )
         if actual > _LOG.last_index:
-            return not_yet(
+            raise Rejected(
                 f"at_append({matches}, …) returned {actual} for a log of 7",
                 required,
                 hint="commits_beyond_log",
@@ -136,7 +133,7 @@ def _check_fixed_inputs(rule: Rule) -> Verdict | None:
     uses_minimum = rule((7, 5, 5, 5, 5), _LOG, _TERM, _COMMIT) == 5 and (
         rule((7, 6, 6, 6, 4), _LOG, _TERM, _COMMIT) == 4
     )
-    return not_yet(
+    raise Rejected(
         f"at_append((7, 7, 7, 3, 3), …) returned {actual}",
         required,
         hint="waits_for_all_replicas" if uses_minimum else "commits_too_little",
@@ -165,70 +162,4 @@ def at_append_own_log(matches, log, term, commit):
 
 violated_own_log = solution(
     {"broken": "majority commit", "truncation": "right"}, part="violated", approach="own_log"
-)
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="waits_for_majority", part="at_append")
-def at_append_waits_for_majority(matches, log, term, commit):
-    return sorted(matches, reverse=True)[len(matches) // 2]
-
-
-@wrong_answer(hint="waits_for_one_follower", part="at_append")
-def at_append_waits_for_one_follower(matches, log, term, commit):
-    return sorted(matches, reverse=True)[1]
-
-
-@wrong_answer(hint="assumes_leader_position", part="at_append")
-def at_append_assumes_leader_is_listed_first(matches, log, term, commit):
-    return matches[0]
-
-
-@wrong_answer(hint="waits_for_all_replicas", part="at_append")
-def at_append_requires_all_voters(matches, log, term, commit):
-    return max(commit, min(matches))
-
-
-@wrong_answer(hint="commits_too_little", part="at_append")
-def at_append_never_commits(matches, log, term, commit):
-    return commit
-
-
-@wrong_answer(hint="commits_beyond_log", part="at_append")
-def at_append_commits_beyond_log(matches, log, term, commit):
-    return log.last_index + 1
-
-
-@wrong_answer(hint="commits_too_little", part="at_append")
-def at_append_returns_voter_count(matches, log, term, commit):
-    return len(matches)
-
-
-@wrong_answer(hint="wrong_return_type", part="at_append")
-def at_append_returns_list(matches, log, term, commit):
-    return matches
-
-
-@wrong_answer(hint="error", part="at_append")
-def at_append_calls_property(matches, log, term, commit):
-    return log.last_index()
-
-
-violated_two_voted = wrong_answer(
-    {"broken": "one vote per term", "truncation": "right"}, hint="blames_vote_rule", part="violated"
-)
-violated_earlier_term = wrong_answer(
-    {"broken": "own-term commit", "truncation": "right"}, hint="blames_term_rule", part="violated"
-)
-violated_no_match = wrong_answer(
-    {"broken": "log matching", "truncation": "right"},
-    hint="blames_log_matching",
-    part="violated",
-)
-violated_kept = wrong_answer(
-    {"broken": "majority commit", "truncation": "wrong"},
-    hint="blames_truncation",
-    part="violated",
 )

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_logs
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.raft.rules import PAPER
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.extra3_raft_rules.deposed_leader import NO_ANSWER, ReadRule, try_rule
@@ -47,7 +47,7 @@ def check(rule: ReadRule, seeds: Iterable[int]) -> Verdict:
     """Check the rule in a deposed leader for each seed, then run the scripted schedules."""
     actual: object = from_numpy(rule(*_ALL_CONFIRMED))
     if not isinstance(actual, bool):
-        return not_yet(
+        raise Rejected(
             f"may_serve_read((1, 1, 1), 1, True) returned {short_repr(actual)}",
             "a bool",
             hint="wrong_return_type",
@@ -56,10 +56,9 @@ def check(rule: ReadRule, seeds: Iterable[int]) -> Verdict:
     for seed in seeds:
         trial = try_rule(rule, seed)
         if trial.is_stale:
-            return not_yet(
+            raise Rejected(
                 "Ann read 10 at the old leader, although 12 was acked before her read began",
                 "12, or no answer",
-                seed=seed,
                 hint="trusts_own_leadership"
                 if rule(*_ONLY_LEADER_CONFIRMED)
                 else "counts_earlier_round",
@@ -67,14 +66,10 @@ def check(rule: ReadRule, seeds: Iterable[int]) -> Verdict:
                 diagram=trial.draw,
             )
         count += trial.before != NO_ANSWER
-    for schedule in (
-        _check_majorities,
-        _check_earlier_round,
-        _check_later_round,
-        _check_new_leader,
-    ):
-        if (verdict := schedule(rule)) is not None:
-            return verdict
+    _check_majorities(rule)
+    _check_earlier_round(rule)
+    _check_later_round(rule)
+    _check_new_leader(rule)
     return passed(f"no stale read from {count} deposed leaders")
 
 
@@ -94,7 +89,7 @@ def _trim_trace(group: RaftHarness) -> list[str]:
     return group.trace[first:]
 
 
-def _check_majorities(rule: ReadRule) -> Verdict | None:
+def _check_majorities(rule: ReadRule) -> None:
     """Check that a read is served exactly when a majority has confirmed."""
     for size in _SIZES:
         for others in range(size):
@@ -114,16 +109,15 @@ def _check_majorities(rule: ReadRule) -> Verdict | None:
                     if 2 * confirmations == size
                     else "serves_on_minority"
                 )
-            return not_yet(
+            raise Rejected(
                 f"{confirmations} of {size} confirmed, including the leader: read {'' if is_served else 'not '}served",
                 f"served once {size // 2 + 1} of {size} confirm",
                 hint=hint,
                 trace=_trim_trace(group),
             )
-    return None
 
 
-def _check_earlier_round(rule: ReadRule) -> Verdict | None:
+def _check_earlier_round(rule: ReadRule) -> None:
     """Check that confirmations from before a read arrived don't count."""
     group = _start_group(rule)
     for _ in range(2):  # two reads that all confirm
@@ -131,8 +125,8 @@ def _check_earlier_round(rule: ReadRule) -> Verdict | None:
         group.exchange("n1")
     number = group.read("n1")
     if number not in group.served:
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         "a third read was served before any follower confirmed its round",
         "served only after a majority confirms this round",
         hint="counts_earlier_round",
@@ -140,7 +134,7 @@ def _check_earlier_round(rule: ReadRule) -> Verdict | None:
     )
 
 
-def _check_later_round(rule: ReadRule) -> Verdict | None:
+def _check_later_round(rule: ReadRule) -> None:
     """Check that confirming a round also confirms earlier rounds."""
     group = _start_group(rule)
     number = group.read("n1")
@@ -148,8 +142,8 @@ def _check_later_round(rule: ReadRule) -> Verdict | None:
     group.read("n1")
     group.exchange("n1")
     if number in group.served:
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         "round 1 was lost and all servers confirmed round 2, but the first read is still waiting",
         "both reads are served",
         hint="ignores_later_round",
@@ -157,7 +151,7 @@ def _check_later_round(rule: ReadRule) -> Verdict | None:
     )
 
 
-def _check_new_leader(rule: ReadRule) -> Verdict | None:
+def _check_new_leader(rule: ReadRule) -> None:
     """Check that a new leader serves no read until its commit index is up to date."""
     group = _start_group(rule)
     index = group.put("n1", "tea=12")
@@ -170,8 +164,8 @@ def _check_new_leader(rule: ReadRule) -> Verdict | None:
     number = group.read("n2")
     group.exchange("n2", "n3")
     if group.served.get(number, index) >= index:
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         f"n1 acked tea=12 at index {index}, but the next leader, n2, served a read at index {group.served[number]}",
         "no read served until an entry of n2's own term is committed",
         hint="serves_before_own_commit",
@@ -196,66 +190,3 @@ def may_serve_read_by_sorting(confirmed, read_round, is_term_committed):
     if not is_term_committed:
         return False
     return sorted(confirmed, reverse=True)[len(confirmed) // 2] >= read_round
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="trusts_own_leadership")
-def may_serve_read_always(confirmed, read_round, is_term_committed):
-    return True
-
-
-@wrong_answer(hint="trusts_own_leadership")
-def may_serve_read_skips_quorum_check(confirmed, read_round, is_term_committed):
-    return is_term_committed
-
-
-@wrong_answer(hint="trusts_own_leadership")
-def may_serve_read_any_confirmation(confirmed, read_round, is_term_committed):
-    return is_term_committed and max(confirmed) >= read_round
-
-
-@wrong_answer(hint="counts_earlier_round")
-def may_serve_read_counts_any_earlier_round(confirmed, read_round, is_term_committed):
-    return is_term_committed and sum(number > 0 for number in confirmed) > len(confirmed) // 2
-
-
-@wrong_answer(hint="counts_earlier_round")
-def may_serve_read_counts_previous_round(confirmed, read_round, is_term_committed):
-    return is_term_committed and sum(n >= read_round - 1 for n in confirmed) > len(confirmed) // 2
-
-
-@wrong_answer(hint="waits_for_all_replicas")
-def may_serve_read_requires_all_voters(confirmed, read_round, is_term_committed):
-    return is_term_committed and min(confirmed) >= read_round
-
-
-@wrong_answer(hint="waits_for_all_replicas")
-def may_serve_read_never(confirmed, read_round, is_term_committed):
-    return is_term_committed and min(confirmed) > read_round
-
-
-@wrong_answer(hint="treats_half_as_majority")
-def may_serve_read_accepts_half(confirmed, read_round, is_term_committed):
-    return is_term_committed and 2 * sum(n >= read_round for n in confirmed) >= len(confirmed)
-
-
-@wrong_answer(hint="serves_on_minority")
-def may_serve_read_needs_only_one_follower(confirmed, read_round, is_term_committed):
-    return is_term_committed and sum(number >= read_round for number in confirmed) >= 2
-
-
-@wrong_answer(hint="ignores_later_round")
-def may_serve_read_ignores_later_rounds(confirmed, read_round, is_term_committed):
-    return is_term_committed and sum(n == read_round for n in confirmed) > len(confirmed) // 2
-
-
-@wrong_answer(hint="serves_before_own_commit")
-def may_serve_read_ignores_term(confirmed, read_round, is_term_committed):
-    return sum(number >= read_round for number in confirmed) > len(confirmed) // 2
-
-
-@wrong_answer(hint="wrong_return_type")
-def may_serve_read_returns_count(confirmed, read_round, is_term_committed):
-    return sum(number >= read_round for number in confirmed)

@@ -1,6 +1,6 @@
 """Exercise 00a: classify state as kept, lost or unknown after a server crash."""
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.quiz import Question, questionnaire
 
 _OUTCOMES = ("kept", "lost", "unknown")
@@ -53,17 +53,4 @@ after_crash_by_location = solution(
         "a put that timed out": "unknown",
         "the server's connections": "lost",
     }
-)
-
-
-# Wrong answers, which test the check.
-
-after_crash_all_is_kept = wrong_answer(
-    dict.fromkeys(after_crash_by_location, "kept"), hint="assumes_arrival"
-)
-after_crash_all_is_lost = wrong_answer(
-    dict.fromkeys(after_crash_by_location, "lost"), hint="overlooks_disk"
-)
-after_crash_error_means_not_stored = wrong_answer(
-    after_crash_by_location | {"a put that timed out": "lost"}, hint="treats_timeout_as_failure"
 )

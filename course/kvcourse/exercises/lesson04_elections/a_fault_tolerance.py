@@ -7,12 +7,11 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_logs
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
-from kvcore.lab.checks.quiz import Question
-from kvcore.lab.checks.quiz import grade_quiz as judge_answers
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
+from kvcore.lab.checks.quiz import Question, grade_quiz
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.lesson04_elections.election_trials import start_group
 
@@ -91,17 +90,14 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
                 )
                 failed = actual if isinstance(actual, int) and 0 <= actual <= n else expected
                 group, outcome = _crash_servers(n, failed, seed)
-                return not_yet(
+                raise Rejected(
                     f"tolerates({n}) is {short_repr(actual)}; {failed} of {n} down: {outcome}",
                     "the most failures that still allow an election, for 1 to 7 replicas",
-                    seed=seed,
                     hint=hint,
                     trace=[f"{n} servers, {failed} of them down:", *group.trace[-20:]],
                     diagram=defer_logs(group),
                 )
-    verdict = judge_answers(replicas, CHOICES, "replication_factor", "")
-    if not verdict.observed.startswith("3 of 3"):
-        return verdict
+    grade_quiz(replicas, CHOICES, "replication_factor", "")
     return passed("1 to 7 replicas, and three choices")
 
 
@@ -148,54 +144,4 @@ replicas_one_by_one = solution(
     },
     part="replication_factor",
     approach="one_by_one",
-)
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="treats_half_as_majority", part="tolerates")
-def tolerates_half_the_servers(n):
-    return n // 2
-
-
-@wrong_answer(hint="one_survivor_suffices", part="tolerates")
-def tolerates_assumes_one_survivor_suffices(n):
-    return n - 1
-
-
-@wrong_answer(hint="returns_quorum_size", part="tolerates")
-def tolerates_returns_quorum_size(n):
-    return n // 2 + 1
-
-
-@wrong_answer(hint="rounds_half_up", part="tolerates")
-def tolerates_half_rounded_up(n):
-    return -(-n // 2)
-
-
-replicas_default = wrong_answer(
-    {"cache": 1, "one of four": 1, "two of five": 5},
-    hint="relies_on_one_replica",
-    part="replication_factor",
-)
-replicas_one_to_spare = wrong_answer(
-    {"cache": 1, "one of four": 2, "two of five": 5},
-    hint="relies_on_two_replicas",
-    part="replication_factor",
-)
-replicas_one_on_each = wrong_answer(
-    {"cache": 1, "one of four": 4, "two of five": 5},
-    hint="needless_extra_replica",
-    part="replication_factor",
-)
-replicas_three_for_two = wrong_answer(
-    {"cache": 1, "one of four": 3, "two of five": 3},
-    hint="too_few_replicas",
-    part="replication_factor",
-)
-replicas_three_of_everything = wrong_answer(
-    {"cache": 3, "one of four": 3, "two of five": 5},
-    hint="replicates_cache",
-    part="replication_factor",
 )

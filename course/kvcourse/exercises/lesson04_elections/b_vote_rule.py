@@ -13,24 +13,24 @@ from copy import deepcopy
 from functools import partial
 from inspect import iscoroutinefunction
 from types import CellType, FunctionType
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 from msgspec.structs import replace
 from nats.errors import Error as NatsError
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_logs, defer_violation
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcore.lab.checks.searches import Searches, search
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.lab.diagrams.servers import group_servers
 from kvcore.raft.messages import RequestVote
 from kvcore.raft.rules import PAPER, Rules, Voter
 from kvcore.verify.invariants import ELECTION_SAFETY
-from kvcore.verify.model_checker import FIGURE_8, Bounds, Counterexample, ModelChecker
+from kvcore.verify.model_checker import FIGURE_8, Bounds, ModelChecker
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.servercard import state_cards
 
@@ -76,28 +76,19 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Check the rule across a restart, in the model checker, on log pairs and in a cluster."""
     if iscoroutinefunction(learner):
         observed = "can_grant_vote returned a coroutine"
-        return not_yet(
+        raise Rejected(
             observed, "True or False; the function is called, not awaited", hint="async_rule"
         )
     states = 0
     for seed in seeds:
         if not states:
             rule = _coerce_to_bool(clone_function(learner))
-            verdict = _check_restart(learner, seed) if not _votes_twice(rule) else None
-            if verdict is not None:
-                return verdict
-            result = _model_check(rule, seed)
-            if isinstance(result, Verdict):
-                return result
-            states = result
-            verdict = _check_outdated_candidates(
-                _coerce_to_bool(clone_function(learner)), seed
-            ) or _check_liveness(_coerce_to_bool(clone_function(learner)), seed)
-            if verdict is not None:
-                return verdict
-        verdict = in_simulation(_check_in_cluster, clone_function(learner), seed=seed, servers=3)
-        if verdict is not None:
-            return verdict
+            if not _votes_twice(rule):
+                _check_restart(learner, seed)
+            states = _model_check(rule)
+            _check_outdated_candidates(_coerce_to_bool(clone_function(learner)))
+            _check_liveness(_coerce_to_bool(clone_function(learner)))
+        in_simulation(_check_in_cluster, clone_function(learner), seed=seed, servers=3)
     return passed(
         f"{states:,} states of three servers, a restart, {len(LOGS) ** 2} pairs of logs, and elections with your rule in one running server"
     )
@@ -146,7 +137,7 @@ def _votes_twice(rule: Rule) -> bool:
     return rule(me, requests[0]) and rule(replace(me, voted_for="n2"), requests[1])
 
 
-def _check_restart(learner: Any, seed: int) -> Verdict | None:
+def _check_restart(learner: Any, seed: int) -> None:
     """Check that n1 denies n3 its vote after voting for n2 and restarting."""
     group = RaftHarness(
         ("n1", "n2", "n3"),
@@ -164,32 +155,24 @@ def _check_restart(learner: Any, seed: int) -> Verdict | None:
     group.deliver("n1", "n3")
     leaders = group.leaders
     if len(leaders) < 2:
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         f"{leaders[0]} and {leaders[1]} both lead term {group[leaders[0]].term}: n1 voted, restarted, and voted again",
         "one vote per term, even across a restart",
-        seed=seed,
         hint="vote_not_persisted",
         trace=group.trace,
         diagram=defer_logs(group),
     )
 
 
-def _model_check(rule: Rule, seed: int) -> Verdict | int:
-    """Return the number of states explored, or a verdict with the shortest counterexample."""
+def _model_check(rule: Rule) -> int:
+    """Return the number of states explored, or reject the rule with the shortest counterexample."""
     result = search(SEARCHES, lambda bounds: ModelChecker(3, Rules(can_grant_vote=rule), bounds))
-    return (
-        result.states
-        if result.counterexample is None
-        else _report_counterexample(result.counterexample, rule, seed)
-    )
-
-
-def _report_counterexample(counterexample: Counterexample, rule: Rule, seed: int) -> Verdict:
-    return not_yet(
+    if (counterexample := result.counterexample) is None:
+        return result.states
+    raise Rejected(
         f"after {len(counterexample.events)} events: {counterexample.evidence}",
         _SAFETY_REQUIREMENT,
-        seed=seed,
         hint="votes_twice" if counterexample.name == ELECTION_SAFETY else _choose_hint(rule),
         trace=str(counterexample).splitlines(),
         diagram=defer_violation(counterexample),
@@ -206,7 +189,7 @@ def _choose_hint(rule: Rule) -> str:
     return "ignores_candidate_log" if older_and_shorter else "ignores_log_length"
 
 
-def _check_outdated_candidates(rule: Rule, seed: int) -> Verdict | None:
+def _check_outdated_candidates(rule: Rule) -> None:
     """Check that outdated candidates are denied, on more logs than the model checker covers."""
     for voter_log in LOG_ENDS:
         for candidate_log in LOG_ENDS:
@@ -225,38 +208,35 @@ def _check_outdated_candidates(rule: Rule, seed: int) -> Verdict | None:
                         if candidate_log[0] > voter_log[0]
                         else "ignores_candidate_log"
                     )
-                    return _report_wrong_vote(
+                    _reject_vote(
                         f"granted {vote_kind} to a candidate whose log ends at {_describe_log_end(candidate_log)}; the voter's ends at {_describe_log_end(voter_log)}",
                         "False: the candidate's log is less up to date",
                         "pre_vote_ignores_log" if is_pre else hint,
-                        seed,
                     )
-    return None
 
 
 def _sort_key(log: tuple[int, int]) -> tuple[int, int]:
     return log[1], log[0]
 
 
-def _check_liveness(rule: Rule, seed: int) -> Verdict | None:
+def _check_liveness(rule: Rule) -> None:
     """Check that the rule grants the votes without which no leader can be elected."""
     me, repeated = Voter(5, "n2", 3, 3), RequestVote("n2", 5, 3, 3)
     for is_pre in (False, True):
         later = RequestVote("n3", 6, 3, 3, is_pre=is_pre)
         if not rule(me, later) and rule(replace(me, voted_for=""), later):
             observed = f"denied a vote in term 6 because of a vote in term 5: {_describe_request(me, later)}"
-            return _report_wrong_vote(
+            _reject_vote(
                 observed,
                 "True: a server can vote again in each term",
                 "keeps_vote_across_terms",
-                seed,
             )
     if not rule(me, repeated) and rule(replace(me, voted_for=""), repeated):
         observed = (
             f"denied a repeated request from the same candidate: {_describe_request(me, repeated)}"
         )
-        return _report_wrong_vote(
-            observed, "True: the first reply may have been lost", "denies_repeated_request", seed
+        _reject_vote(
+            observed, "True: the first reply may have been lost", "denies_repeated_request"
         )
     for voter_log in LOGS:
         for candidate_log in LOGS:
@@ -270,13 +250,11 @@ def _check_liveness(rule: Rule, seed: int) -> Verdict | None:
                     ),
                 )
                 if not any(answers):
-                    return _report_wrong_vote(
+                    _reject_vote(
                         f"two servers are left, their logs end at {_describe_log_end(voter_log)} and {_describe_log_end(candidate_log)}, and neither votes for the other",
                         "of any two servers, at least one can vote for the other",
                         "denies_valid_candidate",
-                        seed,
                     )
-    return None
 
 
 def _to_request_fields(log: tuple[int, int]) -> dict[str, Any]:
@@ -291,13 +269,11 @@ def _describe_request(me: Voter, request: RequestVote) -> str:
     return f"{me} and {request}"
 
 
-def _report_wrong_vote(observed: str, required: str, hint: str, seed: int) -> Verdict:
-    return not_yet(
-        observed.partition(": Voter")[0], required, seed=seed, hint=hint, trace=[observed]
-    )
+def _reject_vote(observed: str, required: str, hint: str) -> NoReturn:
+    raise Rejected(observed.partition(": Voter")[0], required, hint=hint, trace=[observed])
 
 
-async def _check_in_cluster(cluster: BaseCluster, rule: Any, seed: int) -> Verdict | None:
+async def _check_in_cluster(cluster: BaseCluster, rule: Any, _seed: int) -> None:
     """Install the rule in a follower, crash the leader and check that puts resume."""
     assert isinstance(cluster, SimulatedCluster)
     client = await cluster.connect(reconnect_time_wait=0.05, max_reconnect_attempts=-1)
@@ -313,15 +289,13 @@ async def _check_in_cluster(cluster: BaseCluster, rule: Any, seed: int) -> Verdi
         await kv.put("dark", b"off")
     except (NatsError, TimeoutError) as error:
         views = [str(view) for view in simulation.views("KV_flags")]
-        return not_yet(
+        raise Rejected(
             f"with your rule in {name}, a put after {leader} crashed raised {type(error).__name__}",
             f"a new leader within {_ELECTION_SECONDS:g} s: the vote of {name} is needed",
-            seed=seed,
             hint="denies_valid_candidate",
             trace=views,
             diagram=partial(state_cards, group_servers(cluster, "flags")),
-        )
-    return None
+        ) from None
 
 
 # Solutions, which `reveal` prints.
@@ -346,116 +320,3 @@ def can_grant_vote_step_by_step(me, request):
     if request.last_term != me.last_term:
         return request.last_term > me.last_term
     return request.last_index >= me.last_index
-
-
-# Wrong answers, which test the check.
-
-
-def _is_up_to_date(me, request):
-    return (request.last_term, request.last_index) >= (me.last_term, me.last_index)
-
-
-def _voted_for_another(me, request):
-    return request.term == me.term and me.voted_for not in ("", request.sender)
-
-
-@wrong_answer(hint="votes_twice")
-def can_grant_vote_always(me, request):
-    return True
-
-
-@wrong_answer(hint="votes_twice")
-def can_grant_vote_ignores_earlier_vote(me, request):
-    return _is_up_to_date(me, request)
-
-
-_VOTES: dict[int, str] = {}
-
-
-@wrong_answer(hint="vote_not_persisted")
-def can_grant_vote_global_state(me, request):
-    if not _is_up_to_date(me, request):
-        return False
-    return _VOTES.setdefault(request.term, request.sender) == request.sender
-
-
-@wrong_answer(hint="vote_not_persisted")
-def can_grant_vote_mutable_default(me, request, votes={}):  # noqa: B006
-    if votes.get(request.term, request.sender) != request.sender:
-        return False
-    votes[request.term] = request.sender
-    return _is_up_to_date(me, request)
-
-
-@wrong_answer(hint="prefers_longer_log")
-def can_grant_vote_prefers_longer_log(me, request):
-    return not _voted_for_another(me, request) and request.last_index >= me.last_index
-
-
-@wrong_answer(hint="ignores_candidate_log")
-def can_grant_vote_ignores_candidate_log(me, request):
-    return not _voted_for_another(me, request)
-
-
-@wrong_answer(hint="ignores_log_length")
-def can_grant_vote_ignores_log_length(me, request):
-    return not _voted_for_another(me, request) and request.last_term >= me.last_term
-
-
-@wrong_answer(hint="denies_valid_candidate")
-def can_grant_vote_never(me, request):
-    return False
-
-
-@wrong_answer(hint="denies_valid_candidate")
-def can_grant_vote_rejects_equal_log(me, request):
-    voter_log = (me.last_term, me.last_index)
-    return (
-        not _voted_for_another(me, request) and (request.last_term, request.last_index) > voter_log
-    )
-
-
-@wrong_answer(hint="denies_valid_candidate")
-def can_grant_vote_rejects_newer_shorter_log(me, request):
-    if _voted_for_another(me, request):
-        return False
-    return request.last_term >= me.last_term and request.last_index >= me.last_index
-
-
-@wrong_answer(hint="denies_repeated_request")
-def can_grant_vote_denies_repeated_request(me, request):
-    if request.term == me.term and me.voted_for:
-        return False
-    return _is_up_to_date(me, request)
-
-
-@wrong_answer(hint="keeps_vote_across_terms")
-def can_grant_vote_keeps_old_vote(me, request):
-    return me.voted_for in ("", request.sender) and _is_up_to_date(me, request)
-
-
-@wrong_answer(hint="ignores_log_length")
-def can_grant_vote_compared_as_text(me, request):
-    voter_log, candidate_log = (
-        f"{me.last_term}.{me.last_index}",
-        f"{request.last_term}.{request.last_index}",
-    )
-    return not _voted_for_another(me, request) and candidate_log >= voter_log
-
-
-@wrong_answer(hint="prefers_longer_log")
-def can_grant_vote_term_and_index_added(me, request):
-    voter_log, candidate_log = me.last_term + me.last_index, request.last_term + request.last_index
-    return not _voted_for_another(me, request) and candidate_log >= voter_log
-
-
-@wrong_answer(hint="pre_vote_ignores_log")
-def can_grant_vote_skips_log_check_in_later_term(me, request):
-    return request.term > me.term or (
-        not _voted_for_another(me, request) and _is_up_to_date(me, request)
-    )
-
-
-@wrong_answer(hint="async_rule")
-async def can_grant_vote_returns_coroutine(me, request):
-    return not _voted_for_another(me, request) and _is_up_to_date(me, request)

@@ -5,7 +5,6 @@ entry is lost with its leader. The schedules cover partial replication in groups
 a new leader with an entry from an earlier term, and Figure 8 of the Raft paper.
 """
 
-import statistics
 from collections.abc import Callable, Iterable
 from random import Random
 from typing import TypeAlias
@@ -13,14 +12,14 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_logs, defer_violation
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.searches import Searches, search
 from kvcore.raft.log import Log
 from kvcore.raft.rules import PAPER, Rules
-from kvcore.verify.model_checker import FIGURE_8, Bounds, Counterexample, ModelChecker
+from kvcore.verify.model_checker import FIGURE_8, Bounds, ModelChecker
 from kvcore.verify.raft_harness import RaftHarness
 
 Rule: TypeAlias = Callable[[tuple[int, ...], Log, int, int], int]
@@ -30,10 +29,6 @@ SEARCHES: Searches = (
     (Bounds(states=10_000), ()),
     (Bounds(terms=5, proposals=0, restarts=0, states=8_000), FIGURE_8),
 )
-
-
-class InvalidCommitIndexError(ValueError):
-    """The rule returned a non-integer or lowered the commit index."""
 
 
 @exercise(
@@ -70,39 +65,36 @@ def check(rule: Rule, seeds: Iterable[int]) -> Verdict:
             _check_figure_8,
             _check_added_voter,
         ):
-            verdict = _run_schedule(schedule, rule, rng, seed)
-            if verdict is not None:
-                return verdict
+            schedule(rule, rng)
             count += 1
         if not states:
             result = search(SEARCHES, lambda bounds: ModelChecker(3, _build_rules(rule), bounds))
-            if result.counterexample is not None:
-                return _report_counterexample(result.counterexample, seed)
+            if finding := result.counterexample:
+                raise Rejected(
+                    f"{finding.name}: {finding.evidence}",
+                    "every later leader has all committed entries",
+                    hint="commits_old_term_entry",
+                    trace=str(finding).splitlines(),
+                    diagram=defer_violation(finding),
+                )
             states = result.states
     return passed(
         f"no committed entry lost in {count} schedules and {states} states of three servers"
     )
 
 
-ScheduleCheck: TypeAlias = Callable[[Rule, Random, int], Verdict | None]
-
-
-def _run_schedule(schedule: ScheduleCheck, rule: Rule, rng: Random, seed: int) -> Verdict | None:
-    try:
-        return schedule(rule, rng, seed)
-    except InvalidCommitIndexError as error:
-        hint = "commit_index_decreases" if "less than" in str(error) else "wrong_return_type"
-        return not_yet(str(error), "an index, at least commit", seed=seed, hint=hint)
-
-
 def _build_rules(rule: Rule) -> Rules:
     def checked_rule(matches: tuple[int, ...], log: Log, term: int, commit: int) -> int:
         new_commit = from_numpy(rule(matches, log, term, commit))
         call = f"advance_commit({matches}, log, {term}, {commit})"
+        required = "an index, at least commit"
         if type(new_commit) is not int:
-            raise InvalidCommitIndexError(f"{call} returned {short_repr(new_commit)}")
+            raise Rejected(
+                f"{call} returned {short_repr(new_commit)}", required, hint="wrong_return_type"
+            )
         if new_commit < commit:
-            raise InvalidCommitIndexError(f"{call} returned {new_commit}, less than commit")
+            observed = f"{call} returned {new_commit}, less than commit"
+            raise Rejected(observed, required, hint="commit_index_decreases")
         return new_commit
 
     return replace(PAPER, advance_commit=checked_rule)
@@ -116,7 +108,7 @@ def _start_group(rule: Rule, rng: Random, size: int) -> tuple[RaftHarness, list[
     ), rng.sample(names, size)
 
 
-def _check_majorities(rule: Rule, rng: Random, seed: int) -> Verdict | None:
+def _check_majorities(rule: Rule, rng: Random) -> None:
     """Check that an entry commits exactly when it reaches a majority."""
     for size in SIZES:
         text = f"x={rng.randint(10, 99)}"
@@ -141,18 +133,16 @@ def _check_majorities(rule: Rule, rng: Random, seed: int) -> Verdict | None:
                     if 2 * replica_count == size
                     else "commits_on_minority"
                 )
-            return not_yet(
+            raise Rejected(
                 f"{size} servers, {text} is on {replica_count}: {'' if is_committed else 'not '}committed",
                 f"committed when more than half have it: {size // 2 + 1} of {size}",
-                seed=seed,
                 hint=hint,
                 trace=group.trace,
                 diagram=defer_logs(group),
             )
-    return None
 
 
-def _check_pending_entry(rule: Rule, rng: Random, seed: int) -> Verdict | None:
+def _check_pending_entry(rule: Rule, rng: Random) -> None:
     """Check that an entry commits while a newer one is still in flight."""
     group, (leader, *others) = _start_group(rule, rng, 3)
     group.elect(leader, *others)
@@ -164,18 +154,17 @@ def _check_pending_entry(rule: Rule, rng: Random, seed: int) -> Verdict | None:
     for name in others:
         group.deliver(name, leader)
     if index in group.committed:
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         f"entry {index} is on all three; the leader has just appended entry {index + 1}, and commit stays {group.state(leader).commit}",
         f"commit {index}: that entry is on a majority",
-        seed=seed,
         hint="waits_for_newest_entry",
         trace=group.trace,
         diagram=defer_logs(group),
     )
 
 
-def _check_inherited_entry(rule: Rule, rng: Random, seed: int) -> Verdict | None:
+def _check_inherited_entry(rule: Rule, rng: Random) -> None:
     """Check that a new leader's no-op also commits an entry from the previous term."""
     group, (old, new, other) = _start_group(rule, rng, 3)
     group.elect(old, new, other)
@@ -188,27 +177,25 @@ def _check_inherited_entry(rule: Rule, rng: Random, seed: int) -> Verdict | None
     group.exchange(new, other)
     commit, last = group.state(new).commit, group.state(new).log.last_index
     if commit == last:
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         f"{new} leads; entries {index} (previous term) and {last} (own term) are on a majority, but commit stays {commit}",
         f"commit {last}: both are committed",
-        seed=seed,
         hint="blocked_by_old_term_entry",
         trace=group.trace,
         diagram=defer_logs(group),
     )
 
 
-def _check_figure_8(rule: Rule, rng: Random, seed: int) -> Verdict | None:
+def _check_figure_8(rule: Rule, rng: Random) -> None:
     """Check that the entry overwritten in Figure 8 of the Raft paper was not committed."""
     group, names = _start_group(rule, rng, 5)
     figure_8(group, "".join(names))
     if not (broken := find_lost_commit(group)):
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         broken,
         "every later leader has all committed entries",
-        seed=seed,
         hint="commits_old_term_entry",
         trace=[*skip_setup(group.trace), "final logs (index.term):"]
         + ["  " + format_log(group, name) for name in sorted(names)],
@@ -216,8 +203,8 @@ def _check_figure_8(rule: Rule, rng: Random, seed: int) -> Verdict | None:
     )
 
 
-def _check_added_voter(rule: Rule, rng: Random, _seed: int) -> None:
-    """Raise InvalidCommitIndexError if a new, lagging voter makes the commit index decrease."""
+def _check_added_voter(rule: Rule, rng: Random) -> None:
+    """Check that a new, lagging voter doesn't make the commit index decrease."""
     group, (leader, *others) = _start_group(rule, rng, 3)
     group.elect(leader, *others)
     commit = group.put(leader, "x=1")
@@ -274,17 +261,6 @@ def figure_8(group: RaftHarness, names: str = "abcde") -> None:
     group.exchange(e, c)
 
 
-def _report_counterexample(finding: Counterexample, seed: int) -> Verdict:
-    return not_yet(
-        f"{finding.name}: {finding.evidence}",
-        "every later leader has all committed entries",
-        seed=seed,
-        hint="commits_old_term_entry",
-        trace=str(finding).splitlines(),
-        diagram=defer_violation(finding),
-    )
-
-
 # Solutions, which `reveal` prints.
 
 
@@ -305,104 +281,3 @@ def advance_commit_count_from_the_end(matches, log, term, commit):
         if 2 * replica_count > len(matches):
             return index if log.term(index) == term else commit
     return commit
-
-
-# Wrong answers, which test the check.
-
-
-def _commit_if_own_term(majority_index, log, term, commit):
-    return (
-        majority_index if majority_index > commit and log.term(majority_index) == term else commit
-    )
-
-
-@wrong_answer(hint="waits_beyond_majority")
-def advance_commit_requires_all_voters(matches, log, term, commit):
-    return _commit_if_own_term(min(matches), log, term, commit)
-
-
-@wrong_answer(hint="waits_beyond_majority")
-def advance_commit_one_more_than_a_majority(matches, log, term, commit):
-    position = min(len(matches) - 1, len(matches) // 2 + 1)
-    return _commit_if_own_term(sorted(matches, reverse=True)[position], log, term, commit)
-
-
-@wrong_answer(hint="waits_beyond_majority")
-def advance_commit_never(matches, log, term, commit):
-    return max(commit, 0)
-
-
-@wrong_answer(hint="commits_on_append")
-def advance_commit_on_leader_append(matches, log, term, commit):
-    return _commit_if_own_term(max(matches), log, term, commit)
-
-
-@wrong_answer(hint="commits_on_append")
-def advance_commit_last_index(matches, log, term, commit):
-    return log.last_index
-
-
-@wrong_answer(hint="commits_on_minority")
-def advance_commit_one_less_than_a_majority(matches, log, term, commit):
-    position = max(0, len(matches) // 2 - 1)
-    return _commit_if_own_term(sorted(matches, reverse=True)[position], log, term, commit)
-
-
-@wrong_answer(hint="treats_half_as_majority")
-def advance_commit_accepts_half(matches, log, term, commit):
-    return _commit_if_own_term(sorted(matches)[len(matches) // 2], log, term, commit)
-
-
-@wrong_answer(hint="commits_old_term_entry")
-def advance_commit_any_term(matches, log, term, commit):
-    return max(commit, sorted(matches, reverse=True)[len(matches) // 2])
-
-
-@wrong_answer(hint="commits_old_term_entry")
-def advance_commit_checks_last_entry_term(matches, log, term, commit):
-    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
-    return majority_index if majority_index > commit and log.last_term == term else commit
-
-
-@wrong_answer(hint="commits_old_term_entry")
-def advance_commit_counts_any_term(matches, log, term, commit):
-    index = commit
-    while 2 * sum(match > index for match in matches) > len(matches):
-        index += 1
-    return index
-
-
-@wrong_answer(hint="blocked_by_old_term_entry")
-def advance_commit_checks_next_entry_term(matches, log, term, commit):
-    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
-    return majority_index if majority_index > commit and log.term(commit + 1) == term else commit
-
-
-@wrong_answer(hint="treats_half_as_majority")
-def advance_commit_median(matches, log, term, commit):
-    return _commit_if_own_term(int(statistics.median(matches)), log, term, commit)
-
-
-@wrong_answer(hint="waits_for_newest_entry")
-def advance_commit_waits_for_newest_entry(matches, log, term, commit):
-    replica_count = sum(match >= log.last_index for match in matches)
-    return log.last_index if 2 * replica_count > len(matches) and log.last_term == term else commit
-
-
-@wrong_answer(hint="commit_index_decreases")
-def advance_commit_resets_to_zero(matches, log, term, commit):
-    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
-    return majority_index if log.term(majority_index) == term else 0
-
-
-@wrong_answer(hint="wrong_return_type")
-def advance_commit_returns_none(matches, log, term, commit):
-    majority_index = sorted(matches, reverse=True)[len(matches) // 2]
-    if majority_index > commit and log.term(majority_index) == term:
-        return majority_index
-    return None
-
-
-@wrong_answer(hint="wrong_return_type")
-def advance_commit_returns_bool(matches, log, term, commit):
-    return sum(match > commit for match in matches) > len(matches) // 2

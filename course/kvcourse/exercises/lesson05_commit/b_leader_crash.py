@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import lru_cache
 
-from msgspec.structs import replace
 from nats.aio.client import Client
 from nats.errors import Error as NatsError
 from nats.js.errors import KeyNotFoundError
@@ -19,7 +18,7 @@ from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.checks import quiz
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import Exercise
-from kvcore.lab.checks.feedback import Verdict, VerdictStatus
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.sim.hosts.views import ReplicaView
 from kvcore.sim.network.request_gate import RequestGate
@@ -207,7 +206,6 @@ def _simulate_crash(key: str, seed: int) -> tuple[str, tuple[str, ...]]:
 
 def _check(learner: object, seeds: Iterable[int]) -> Verdict:
     """Compare the answers with five simulated crashes, rerunning one per additional seed."""
-    verdict: Verdict | None = None
     runs: dict[str, tuple[str, tuple[str, ...]]] = {}
     for seed in seeds:
         rerun_key = list(CRASH_POINTS)[seed % len(CRASH_POINTS)]
@@ -225,15 +223,13 @@ def _check(learner: object, seeds: Iterable[int]) -> Verdict:
             )
             for key, (_, wrong) in CRASH_POINTS.items()
         }
-        verdict = quiz.grade_quiz(
-            learner, questions, "after_the_crash", "The simulated crashes agree."
-        )
-        if verdict.status is not VerdictStatus.PASS:
-            key = verdict.observed.partition(":")[0]
-            trace = runs[key][1] if key in runs else ()
-            return replace(verdict, seed=seed, trace=trace)
-    assert verdict is not None, "the check needs at least one seed"
-    return verdict
+        try:
+            quiz.grade_quiz(learner, questions, "after_the_crash", "")
+        except Rejected as rejection:
+            key = rejection.observed.partition(":")[0]
+            rejection.trace = runs[key][1] if key in runs else ()
+            raise
+    return passed("5 of 5. The simulated crashes agree.")
 
 
 _RIGHT = dict(

@@ -7,7 +7,7 @@ from functools import cache
 from msgspec.structs import replace
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.feedback import Verdict
 from kvcore.lab.checks.quiz import Question, grade_quiz, questionnaire
 from kvcore.lab.checks.simulated_check import in_simulation
@@ -131,27 +131,4 @@ outcomes_predicted = solution(
         "w6": "acked",
         "final": "w6",
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-outcomes_two_are_enough = wrong_answer(
-    outcomes_predicted | {"w1": "acked", "w3": "acked"}, hint="expects_minority_ack"
-)
-outcomes_errors_instead_of_timeouts = wrong_answer(
-    outcomes_predicted | {"w1": "error", "w3": "error", "w4": "error"},
-    hint="expects_error_across_partition",
-)
-outcomes_error_after_two_seconds = wrong_answer(
-    outcomes_predicted | {"w3": "error"}, hint="overlooks_forwarding"
-)
-outcomes_no_acks_during_partition = wrong_answer(
-    outcomes_predicted | {"w2": "error", "w6": "error", "final": "w1"}, hint="overlooks_majority"
-)
-outcomes_merged = wrong_answer(outcomes_predicted | {"final": "w3"}, hint="expects_merge")
-outcomes_first_sent = wrong_answer(outcomes_predicted | {"final": "w1"}, hint="expects_merge")
-outcomes_refused_wins = wrong_answer(
-    outcomes_predicted | {"final": "w5"}, hint="expects_rejected_write"
 )

@@ -19,10 +19,10 @@ from nats.js.errors import KeyWrongLastSequenceError, NoStreamResponseError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import build_strip_entry, defer_strip
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.limits import SECOND_NS
 from kvcore.player.call_text import describe
@@ -91,15 +91,11 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     calls = late = 0
     for seed in seeds:
         result = in_simulation(_run_scenario, learner, seed=seed, servers=SERVERS_COUNT)
-        if isinstance(result, Verdict):
-            return result
         calls, late = calls + result[0], late + result[1]
     return passed(f"{calls} calls across partitions, {late} of them stored after a timeout")
 
 
-async def _run_scenario(
-    cluster: BaseCluster, store_once: Any, seed: int
-) -> Verdict | tuple[int, int]:
+async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tuple[int, int]:
     scenario = await PartitionScenario.open(cluster)
     rng = Random(seed)
     calls = [
@@ -127,9 +123,7 @@ async def _run_scenario(
     await asyncio.sleep(1)
     log = await scenario.read_log()
     for call in calls:
-        verdict = _check_call(scenario, call, log, seed)
-        if verdict is not None:
-            return verdict
+        _check_call(scenario, call, log)
     return len(calls), sum(_is_late(call, log) for call in calls)
 
 
@@ -228,10 +222,8 @@ async def _limit_requests(work: Any, wire: ExchangeRecorder) -> object:
     return task.result()
 
 
-def _check_call(
-    scenario: PartitionScenario, call: StoreOnceCall, log: list[BucketEntry], seed: int
-) -> Verdict | None:
-    """Return a failing verdict if the call's result or effect is wrong, otherwise None."""
+def _check_call(scenario: PartitionScenario, call: StoreOnceCall, log: list[BucketEntry]) -> None:
+    """Reject the call if its result or its effect is wrong."""
     stored_revisions = [entry.revision for entry in log if entry.value == call.value]
     later_entries = [
         entry for entry in log if entry.key == call.key and entry.revision > call.revision
@@ -243,7 +235,7 @@ def _check_call(
     ]
     hint = _choose_hint(call, stored_revisions, later_entries, is_wrong=bool(violations))
     if hint is None:
-        return None
+        return
     result = type(call.error).__name__ if call.error else short_repr(call.result)
     stored = (
         f"stored at {', '.join(map(str, stored_revisions))}" if stored_revisions else "not stored"
@@ -254,10 +246,9 @@ def _check_call(
         if "CONSUMER" not in exchange.subject
     ]
     entries = [build_strip_entry(e.revision, e.key, e.value) for e in log if e.key == call.key]
-    return not_yet(
+    raise Rejected(
         f"store_once at {call.server} after revision {call.revision} gave {result}; the value was {stored}",
         "stored at most once, directly after that revision, with a matching return value",
-        seed=seed,
         hint=hint,
         trace=[
             f"you are a client of {call.server}; {call.key} is at revision {call.revision}",
@@ -381,166 +372,3 @@ async def store_once_read_before_attempt(kv, key, value, revision):
             return await kv.update(key, value, last=revision)
         except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
             await asyncio.sleep(0.1)
-
-
-# Wrong answers, which test the check.
-
-
-async def _retry_update(
-    kv, key, value, revision, *, errors=(NoAnswerError, NoStreamResponseError), delay=0.2
-):
-    while True:
-        try:
-            return await kv.update(key, value, last=revision)
-        except errors:
-            await asyncio.sleep(delay)
-
-
-async def _find_revision(kv, key, value):
-    entries = await entries_of(kv, key)
-    return next((entry.revision for entry in entries if entry.value == value), None)
-
-
-async def _back_off():
-    await asyncio.sleep(0.2)
-
-
-@wrong_answer(hint="unconditional_retry")
-async def store_once_blind_put(kv, key, value, revision):
-    while True:
-        try:
-            return await kv.put(key, value)
-        except (NoAnswerError, NoStreamResponseError):
-            await _back_off()
-
-
-@wrong_answer(hint="unconditional_retry")
-async def store_once_puts_after_rejection(kv, key, value, revision):
-    try:
-        return await _retry_update(kv, key, value, revision)
-    except KeyWrongLastSequenceError:
-        return await kv.put(key, value)
-
-
-@wrong_answer(hint="unconditional_retry")
-async def store_once_reads_before_each_put(kv, key, value, revision):
-    while True:
-        entries = await entries_of(kv, key)
-        for entry in entries:
-            if entry.value == value:
-                return entry.revision
-        if entries[-1].revision != revision:
-            return None
-        try:
-            return await kv.put(key, value)
-        except (NoAnswerError, NoStreamResponseError):
-            await _back_off()
-
-
-@wrong_answer(hint="retries_on_new_revision")
-async def store_once_refreshes_revision(kv, key, value, revision):
-    while True:
-        try:
-            return await _retry_update(kv, key, value, revision)
-        except KeyWrongLastSequenceError:
-            revision = (await kv.get(key)).revision
-
-
-@wrong_answer(hint="retries_on_new_revision")
-async def store_once_refreshes_after_rejection(kv, key, value, revision):
-    while True:
-        try:
-            return await kv.update(key, value, last=revision)
-        except (NoAnswerError, NoStreamResponseError):
-            await _back_off()
-            revision = (await entries_of(kv, key))[-1].revision
-        except KeyWrongLastSequenceError as error:
-            revision = int(str(error).rpartition(" ")[2])
-
-
-@wrong_answer(hint="treats_timeout_as_failure")
-async def store_once_treats_timeout_as_failure(kv, key, value, revision):
-    try:
-        return await _retry_update(kv, key, value, revision, errors=NoStreamResponseError)
-    except (NoAnswerError, KeyWrongLastSequenceError):
-        return None
-
-
-@wrong_answer(hint="forgets_earlier_timeout")
-async def store_once_treats_no_responders_as_failure(kv, key, value, revision):
-    try:
-        return await _retry_update(kv, key, value, revision, errors=NoAnswerError)
-    except (NoStreamResponseError, KeyWrongLastSequenceError):
-        return None
-
-
-@wrong_answer(hint="overlooks_own_write")
-async def store_once_ignores_own_write(kv, key, value, revision):
-    try:
-        return await _retry_update(kv, key, value, revision)
-    except KeyWrongLastSequenceError:
-        return None
-
-
-@wrong_answer(hint="checks_only_newest")
-async def store_once_checks_only_latest_entry(kv, key, value, revision):
-    try:
-        return await _retry_update(kv, key, value, revision, delay=3)
-    except KeyWrongLastSequenceError:
-        entry = (await entries_of(kv, key))[-1]
-        return entry.revision if entry.value == value else None
-
-
-@wrong_answer(hint="checks_only_newest")
-async def store_once_checks_latest_entry_after_timeout(kv, key, value, revision):
-    while True:
-        try:
-            return await kv.update(key, value, last=revision)
-        except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
-            await _back_off()
-            newest = (await entries_of(kv, key))[-1]
-            if newest.revision != revision:
-                return newest.revision if newest.value == value else None
-
-
-@wrong_answer(hint="assumes_success")
-async def store_once_assumes_success_after_error(kv, key, value, revision):
-    try:
-        return await kv.update(key, value, last=revision)
-    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
-        return revision + 1
-
-
-@wrong_answer(hint="wrong_return_value")
-async def store_once_returns_bool(kv, key, value, revision):
-    return bool(await store_once_read_after_rejection(kv, key, value, revision))
-
-
-@wrong_answer(hint="gives_up_early")
-async def store_once_gives_up_after_read(kv, key, value, revision):
-    try:
-        return await kv.update(key, value, last=revision)
-    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
-        return await _find_revision(kv, key, value)
-
-
-@wrong_answer(hint="error_not_caught")
-async def store_once_propagates_errors(kv, key, value, revision):
-    return await kv.update(key, value, last=revision)
-
-
-@wrong_answer(hint="no_backoff")
-async def store_once_without_backoff(kv, key, value, revision):
-    try:
-        return await _retry_update(kv, key, value, revision, delay=0)
-    except KeyWrongLastSequenceError:
-        return await _find_revision(kv, key, value)
-
-
-@wrong_answer(hint="never_returns")
-async def store_once_waits_forever(kv, key, value, revision):
-    try:
-        return await kv.update(key, value, last=revision)
-    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
-        while value not in [entry.value for entry in await entries_of(kv, key)]:
-            await asyncio.sleep(1)

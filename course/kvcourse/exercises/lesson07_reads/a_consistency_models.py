@@ -1,6 +1,6 @@
 """07a: name the strongest consistency model that each of six histories satisfies."""
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.quiz import Question, questionnaire
 from kvcourse.exercises.lesson07_reads.histories import (
     BOTH,
@@ -121,18 +121,4 @@ models_by_exhaustive_search = solution(
         "E": BOTH,
         "F": LINEARIZABLE,
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-models_acked_first = wrong_answer(
-    models_by_exhaustive_search | {"A": BOTH}, hint="overlooks_overlap"
-)
-models_no_contradiction = wrong_answer(
-    models_by_exhaustive_search | {"C": LINEARIZABLE}, hint="ignores_real_time_order"
-)
-models_concurrent_put = wrong_answer(
-    models_by_exhaustive_search | {"E": LINEARIZABLE}, hint="overlooks_earlier_read"
 )

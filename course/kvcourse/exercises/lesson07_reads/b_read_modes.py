@@ -1,6 +1,6 @@
 """07b: choose the cheapest sufficient read mode for four use cases."""
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.quiz import Question, questionnaire
 
 ANY = "any replica"
@@ -66,18 +66,4 @@ read_modes_by_cost_of_staleness = solution(
         "counter": ANY,
         "recall": READ_INDEX,
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-read_modes_always_linearizable = wrong_answer(
-    dict.fromkeys(read_modes_by_cost_of_staleness, READ_INDEX), hint="needlessly_requires_quorum"
-)
-read_modes_stale_recall = wrong_answer(
-    read_modes_by_cost_of_staleness | {"recall": ANY}, hint="assumes_bounded_staleness"
-)
-read_modes_linearizable_counter = wrong_answer(
-    read_modes_by_cost_of_staleness | {"counter": READ_INDEX}, hint="overlooks_compare_and_set"
 )

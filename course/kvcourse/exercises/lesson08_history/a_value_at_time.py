@@ -3,19 +3,18 @@
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import datetime, timedelta
+from datetime import datetime
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
-from msgspec.structs import replace
-from nats.js.errors import KeyNotFoundError, NoKeysError
+from nats.js.errors import NoKeysError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.structs import FrozenStruct
 
@@ -170,17 +169,16 @@ def check(as_of: Any, seeds: Iterable[int]) -> Verdict:
     """Query every key between its writes, in a new bucket for each seed."""
     count = 0
     for seed in seeds:
-        verdict = in_simulation(_check_bucket, as_of, seed=seed)
-        if isinstance(verdict, Verdict):
-            is_hard_coded = verdict.hint == "overlooks_trimmed_history" and _has_hard_coded_limit(
-                as_of, seed
-            )
-            return replace(verdict, hint="hard_coded_history") if is_hard_coded else verdict
-        count += verdict
+        try:
+            count += in_simulation(_check_bucket, as_of, seed=seed)
+        except Rejected as rejection:
+            if rejection.hint == "overlooks_trimmed_history" and _has_hard_coded_limit(as_of, seed):
+                rejection.hint = "hard_coded_history"
+            raise
     return passed(f"{count} point-in-time reads of {len(KEYS)} keys match the retained history")
 
 
-async def _check_bucket(cluster: BaseCluster, as_of: Any, seed: int) -> Verdict | int:
+async def _check_bucket(cluster: BaseCluster, as_of: Any, seed: int) -> int:
     rng = Random(seed)
     depth = DEPTHS[(seed - 1) % len(DEPTHS)]
     kv, timelines = await _populate_bucket(cluster, rng, depth)
@@ -190,22 +188,16 @@ async def _check_bucket(cluster: BaseCluster, as_of: Any, seed: int) -> Verdict 
             try:
                 result = await call_answer(as_of, kv, timeline.key, timestamp)
             except NoKeysError:
-                return _build_verdict("NoKeysError", allowed, timeline, timestamp, seed)
+                result = "NoKeysError"
             if not _is_allowed(result, allowed):
-                return _build_verdict(result, allowed, timeline, timestamp, seed)
-    verdict = await _check_exact_time(kv, as_of, timelines[0], seed)
-    return verdict or sum(len(timeline.query_times) for timeline in timelines)
-
-
-async def _check_exact_time(
-    kv: KeyValue, as_of: Any, timeline: KeyTimeline, seed: int
-) -> Verdict | None:
-    write = timeline.writes[-1]
-    result = await call_answer(as_of, kv, timeline.key, write.timestamp)
-    if result == write.value:
-        return None
-    verdict = _build_verdict(result, (write.value,), timeline, write.timestamp, seed)
-    return replace(verdict, hint="excludes_entry_at_t")
+                _reject(
+                    result, timeline, timestamp, _diagnose(result, allowed, timeline, timestamp)
+                )
+    write = timelines[0].writes[-1]
+    result = await call_answer(as_of, kv, timelines[0].key, write.timestamp)
+    if result != write.value:
+        _reject(result, timelines[0], write.timestamp, "excludes_entry_at_t")
+    return sum(len(timeline.query_times) for timeline in timelines)
 
 
 def _has_hard_coded_limit(as_of: Any, seed: int) -> bool:
@@ -228,19 +220,12 @@ def _is_allowed(result: object, allowed: tuple[AsOfResult, ...]) -> bool:
     return any(type(result) is type(candidate) and result == candidate for candidate in allowed)
 
 
-def _build_verdict(
-    result: object,
-    allowed: tuple[AsOfResult, ...],
-    timeline: KeyTimeline,
-    timestamp: datetime,
-    seed: int,
-) -> Verdict:
+def _reject(result: object, timeline: KeyTimeline, timestamp: datetime, hint: str) -> NoReturn:
     when = f"{timestamp:%H:%M:%S}"
-    return not_yet(
+    raise Rejected(
         f"as_of(kv, {timeline.key!r}, {when}) returned {short_repr(result)}, history is {timeline.depth}",
-        f"{short_repr(allowed[0])}; the trace lists every write",
-        seed=seed,
-        hint=_diagnose(result, allowed, timeline, timestamp),
+        f"{short_repr(timeline.allowed(timestamp)[0])}; the trace lists every write",
+        hint=hint,
         trace=_format_trace(timeline, timestamp),
         diagram=_defer_history(timeline, timestamp),
     )
@@ -363,184 +348,3 @@ async def as_of_play_forward(kv, key, t):
             break
         value = None if entry.operation else entry.value
     return value
-
-
-# Wrong answers, which test the check.
-
-
-async def _read_history(kv, key):
-    try:
-        return await kv.history(key)
-    except NoKeysError:
-        return []
-
-
-def _get_value(entry):
-    return None if entry.operation else entry.value
-
-
-async def _infer_initial_value(kv, entries, depth=None):
-    if depth is None:
-        depth = (await kv.status()).history
-    lost = entries and (entries[0].operation == "PURGE" or len(entries) >= depth)
-    return UNKNOWABLE if lost else None
-
-
-@wrong_answer(hint="assumes_delete_erases")
-async def as_of_assumes_delete_erases_history(kv, key, t):
-    entries = await _read_history(kv, key)
-    deletes = [entry.created for entry in entries if entry.operation == "DEL"]
-    if deletes and t < deletes[-1]:
-        return None
-    earlier = [entry for entry in entries if entry.created <= t]
-    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="returns_current_value")
-async def as_of_current_value(kv, key, t):
-    try:
-        return (await kv.get(key)).value
-    except KeyNotFoundError:
-        return None
-
-
-@wrong_answer(hint="returns_current_value")
-async def as_of_newest_entry(kv, key, t):
-    entries = await _read_history(kv, key)
-    return _get_value(entries[-1]) if entries else None
-
-
-@wrong_answer(hint="returns_later_entry")
-async def as_of_falls_back_to_oldest_entry(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t] or entries[:1]
-    return _get_value(earlier[-1]) if earlier else None
-
-
-@wrong_answer(hint="returns_later_entry")
-async def as_of_returns_later_entry(kv, key, t):
-    for entry in await _read_history(kv, key):
-        if entry.created >= t:
-            return _get_value(entry)
-    return None
-
-
-@wrong_answer(hint="overlooks_trimmed_history")
-async def as_of_ignores_trimming(kv, key, t):
-    earlier = [entry for entry in await _read_history(kv, key) if entry.created <= t]
-    return _get_value(earlier[-1]) if earlier else None
-
-
-async def _read_assuming_depth(kv, key, t, depth):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries, depth)
-
-
-@wrong_answer(hint="hard_coded_history")
-async def as_of_assumes_history_limit_5(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 5)
-
-
-@wrong_answer(hint="hard_coded_history")
-async def as_of_assumes_history_limit_64(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 64)
-
-
-@wrong_answer(hint="overlooks_trimmed_history")
-async def as_of_detects_purge_but_not_trimming(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 65)
-
-
-@wrong_answer(hint="hard_coded_history")
-async def as_of_assumes_history_limit_3(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 3)
-
-
-@wrong_answer(hint="assumes_trimmed_history")
-async def as_of_always_assumes_trimming(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 1)
-
-
-@wrong_answer(hint="assumes_value_before_delete")
-async def as_of_assumes_value_before_delete(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    if not earlier and entries and entries[0].operation:
-        return UNKNOWABLE
-    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="returns_later_entry")
-async def as_of_backdates_oldest_entry(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    if earlier or not entries:
-        return _get_value(earlier[-1]) if earlier else None
-    return _get_value(entries[0]) or await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="returns_current_value")
-async def as_of_current_revision(kv, key, t):
-    try:
-        entry = await kv.get(key)
-    except KeyNotFoundError:
-        return None
-    return (await kv.get(key, revision=entry.revision)).value
-
-
-@wrong_answer(hint="treats_purge_as_delete")
-async def as_of_purge_is_a_delete(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    if earlier:
-        return _get_value(earlier[-1])
-    return UNKNOWABLE if len(entries) == (await kv.status()).history else None
-
-
-@wrong_answer(hint="needlessly_unknowable")
-async def as_of_gives_up_on_full_history(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    if await _infer_initial_value(kv, entries) or not earlier:
-        return await _infer_initial_value(kv, entries)
-    return _get_value(earlier[-1])
-
-
-@wrong_answer(hint="ignores_tombstone")
-async def as_of_returns_tombstone_payload(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return earlier[-1].value if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="treats_empty_as_deleted")
-async def as_of_empty_is_deleted(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return earlier[-1].value or None if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="mishandles_missing_key")
-async def as_of_raises_for_missing_key(kv, key, t):
-    entries = await kv.history(key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="wrong_return_type")
-async def as_of_returns_text(kv, key, t):
-    value = await _read_assuming_depth(kv, key, t, (await kv.status()).history)
-    return value.decode() if isinstance(value, bytes) else value
-
-
-@wrong_answer(hint="wrong_return_type")
-async def as_of_returns_entry(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return earlier[-1] if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="excludes_entry_at_t")
-async def as_of_strictly_before(kv, key, t):
-    return await as_of_walk_back(kv, key, t - timedelta(microseconds=1))

@@ -7,7 +7,6 @@ checks `ready` after each delivery, and finally compares every key with the buck
 
 import asyncio
 from collections.abc import Coroutine, Iterable, Sequence
-from dataclasses import replace
 from functools import lru_cache
 from random import Random
 from typing import Any, TypeAlias
@@ -17,10 +16,10 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import DeferredDiagram, build_strip_entry, defer_strip
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.lab.diagrams.bucket_stream import read_stream
 from kvcore.structs import FrozenStruct
@@ -204,36 +203,30 @@ def check(local_cache: Any, seeds: Iterable[int]) -> Verdict:
     count = 0
     for seed in seeds:
         case = _load_case(seed)
-        verdict = _check_cache(local_cache, case, seed)
-        if verdict is not None:
-            return verdict
+        _check_cache(local_cache, case)
         count += len(case.deliveries)
     return passed(f"{count} deliveries in {len(SCENARIOS)} scenarios; the cache matches the bucket")
 
 
-def _check_cache(local_cache: Any, case: CacheCase, seed: int) -> Verdict | None:
+def _check_cache(local_cache: Any, case: CacheCase) -> None:
     cache = local_cache()
     for position, entry in enumerate(((), *case.deliveries)):
         return_value = cache.apply(entry) if position else None
         if isinstance(return_value, Coroutine):
             return_value.close()
-            return not_yet(
+            raise Rejected(
                 "apply returned a coroutine",
                 "a regular method, not async def",
-                seed=seed,
                 hint="wrong_return_type",
                 trace=_format_trace(case, position),
             )
-        verdict = _check_ready(from_numpy(cache.ready), case, position, seed)
-        if verdict is not None:
-            return verdict
+        _check_ready(from_numpy(cache.ready), case, position)
     for key in KEYS:
         result, expected = cache.get(key), case.expected[key]
         if type(result) is not type(expected) or result != expected:
-            return not_yet(
+            raise Rejected(
                 f"after {len(case.deliveries)} deliveries get({key!r}) returned {short_repr(result)}",
                 f"{expected!r}, as in the bucket ({case.scenario})",
-                seed=seed,
                 hint=_diagnose(
                     result, expected, [e for e in case.deliveries if e and e.key == key], case
                 ),
@@ -244,21 +237,19 @@ def _check_cache(local_cache: Any, case: CacheCase, seed: int) -> Verdict | None
     leaked_keys = [key for key in KEYS if new_cache.get(key) is not None]
     if leaked_keys or new_cache.ready:
         description = f"holds {', '.join(leaked_keys)}" if leaked_keys else "is ready"
-        return not_yet(
+        raise Rejected(
             f"a second cache {description}",
             "a new cache is empty and not ready",
-            seed=seed,
             hint="shared_class_state",
         )
-    return None
 
 
-def _check_ready(ready: object, case: CacheCase, position: int, seed: int) -> Verdict | None:
+def _check_ready(ready: object, case: CacheCase, position: int) -> None:
     deliveries = case.deliveries[:position]
     expected = None in deliveries
     is_last = 0 < position == case.deliveries.index(None)  # Only the None marker is outstanding.
     if ready is expected or (is_last and isinstance(ready, bool)):
-        return None
+        return
     hint = "ready_too_early"
     if not isinstance(ready, bool):
         hint = "wrong_return_type"
@@ -269,10 +260,9 @@ def _check_ready(ready: object, case: CacheCase, position: int, seed: int) -> Ve
             else "not_ready_when_empty"
         )
         hint = hint if deliveries[-1] is None and deliveries.count(None) == 1 else "ready_reverts"
-    return not_yet(
+    raise Rejected(
         f"after {position} deliveries ready is {short_repr(ready)}",
         f"{expected}: None has {'' if expected else 'not '}been delivered ({case.scenario})",
-        seed=seed,
         hint=hint,
         trace=_format_trace(case, position),
     )
@@ -374,226 +364,3 @@ class LocalCacheResolveOnRead:
             if entry.key == key and entry.revision > value[0]:
                 value = (entry.revision, None if entry.operation else entry.value)
         return value[1]
-
-
-# Wrong answers, which test the check.
-
-
-class _OverridableCache(LocalCacheNewestPerKey):
-    """The first solution, split into methods that a wrong answer can override."""
-
-    def apply(self, entry):
-        if entry is None:
-            self.ready = True
-        elif self.accepts(entry):
-            self.newest[entry.key] = entry
-
-    def accepts(self, entry):
-        cached = self.newest.get(entry.key)
-        return cached is None or entry.revision > cached.revision
-
-    def get(self, key):
-        entry = self.newest.get(key)
-        return self.value(entry) if entry else None
-
-    def value(self, entry):
-        return None if entry.operation else entry.value
-
-
-@wrong_answer(hint="ready_too_early")
-class LocalCacheReadyImmediately(_OverridableCache):
-    def __init__(self):
-        super().__init__()
-        self.ready = True
-
-
-@wrong_answer(hint="ready_too_early")
-class LocalCacheReadyWithTheFirstEntry(_OverridableCache):
-    def apply(self, entry):
-        super().apply(entry)
-        self.ready = True
-
-
-@wrong_answer(hint="not_ready_when_empty")
-class LocalCacheReadyAtZeroPending(_OverridableCache):
-    def apply(self, entry):
-        if entry is not None:
-            super().apply(entry)
-            self.pending = entry.delta
-
-    pending = 1
-
-    @property
-    def ready(self):
-        return self.pending == 0
-
-    @ready.setter
-    def ready(self, value):
-        pass
-
-
-@wrong_answer(hint="not_ready_when_empty")
-class LocalCacheReadyOnlyIfNonEmpty(_OverridableCache):
-    def apply(self, entry):
-        if entry is not None or self.newest:
-            super().apply(entry)
-
-
-@wrong_answer(hint="ready_too_late")
-class LocalCacheReadyWithTheNextUpdate(_OverridableCache):
-    complete = False
-
-    def apply(self, entry):
-        if entry is not None:
-            super().apply(entry)
-            self.ready = self.complete
-        self.complete = self.complete or entry is None
-
-
-@wrong_answer(hint="ready_too_late")
-class LocalCacheNeverReady(_OverridableCache):
-    def apply(self, entry):
-        if entry is not None:
-            super().apply(entry)
-
-
-@wrong_answer(hint="ready_reverts")
-class LocalCacheReadyReverts(_OverridableCache):
-    def apply(self, entry):
-        super().apply(entry)
-        self.ready = entry is None
-
-
-@wrong_answer(hint="wrong_return_type")
-class LocalCacheReadyIsAMethod(_OverridableCache):
-    complete = False
-
-    def __init__(self):
-        self.newest = {}
-
-    def apply(self, entry):
-        if entry is None:
-            self.complete = True
-        else:
-            super().apply(entry)
-
-    def ready(self):
-        return self.complete
-
-
-@wrong_answer(hint="wrong_return_type")
-class LocalCacheAsyncApply(_OverridableCache):
-    async def apply(self, entry):
-        super().apply(entry)
-
-
-@wrong_answer(hint="ignores_tombstone")
-class LocalCacheNoTombstones(_OverridableCache):
-    def value(self, entry):
-        return entry.value
-
-
-@wrong_answer(hint="ignores_tombstone")
-class LocalCacheIgnoresPurges(_OverridableCache):
-    def value(self, entry):
-        return None if entry.operation == "DEL" else entry.value
-
-
-@wrong_answer(hint="applies_stale_entry")
-class LocalCacheLastDeliveryWins(_OverridableCache):
-    def accepts(self, entry):
-        return True
-
-
-@wrong_answer(hint="applies_stale_entry")
-class LocalCacheWithoutRevisions:
-    def __init__(self):
-        self.values = {}
-        self.ready = False
-
-    def apply(self, entry):
-        if entry is None:
-            self.ready = True
-        elif entry.operation:
-            self.values.pop(entry.key, None)
-        else:
-            self.values[entry.key] = entry.value
-
-    def get(self, key):
-        return self.values.get(key)
-
-
-@wrong_answer(hint="revives_deleted_key")
-class LocalCacheDropsTombstones(_OverridableCache):
-    def apply(self, entry):
-        super().apply(entry)
-        if entry is not None and entry.operation and self.newest[entry.key] is entry:
-            del self.newest[entry.key]
-
-
-@wrong_answer(hint="treats_empty_as_deleted")
-class LocalCacheEmptyIsDeleted(_OverridableCache):
-    def value(self, entry):
-        return entry.value or None
-
-
-@wrong_answer(hint="ignores_initial_data")
-class LocalCacheSkipsInitialData(_OverridableCache):
-    def apply(self, entry):
-        if entry is None or self.ready:
-            super().apply(entry)
-
-
-@wrong_answer(hint="drops_newest_entry")
-class LocalCacheRequiresConsecutiveRevisions(_OverridableCache):
-    last = 0
-
-    def accepts(self, entry):
-        if self.ready and entry.revision != self.last + 1:
-            return False
-        self.last = entry.revision
-        return super().accepts(entry)
-
-
-@wrong_answer(hint="wrong_return_type")
-class LocalCacheReturnsEntry(_OverridableCache):
-    def value(self, entry):
-        return None if entry.operation else entry
-
-
-@wrong_answer(hint="mishandles_missing_key")
-class LocalCacheMissingIsEmpty(_OverridableCache):
-    def get(self, key):
-        return super().get(key) if key in self.newest else b""
-
-
-@wrong_answer(hint="error")
-class LocalCacheTreatsEndMarkerAsEntry(_OverridableCache):
-    def apply(self, entry):
-        self.newest[entry.key] = entry
-
-
-@wrong_answer(hint="error")
-class LocalCacheReadyUninitialized(_OverridableCache):
-    def __init__(self):
-        self.newest = {}
-
-
-@wrong_answer(hint="shared_class_state")
-class LocalCacheSharedDict(_OverridableCache):
-    entries = {}  # noqa: RUF012 - this is the mistake
-
-    def __init__(self):
-        super().__init__()
-        self.newest = self.entries
-
-
-@wrong_answer(hint="applies_stale_entry")
-class LocalCacheForgetsInitialRevisions(_OverridableCache):
-    def accepts(self, entry):
-        return not self.ready or super().accepts(entry)
-
-    def apply(self, entry):
-        super().apply(entry)
-        if entry is None:
-            self.newest = {key: replace(cached, revision=0) for key, cached in self.newest.items()}

@@ -17,11 +17,11 @@ import nats
 from nats.aio.client import Client
 from nats.errors import Error
 from nats.js.api import ConsumerConfig
-from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError
+from nats.js.errors import APIError, KeyNotFoundError
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.testing import ApplicationProcess, Scenario, find_failure, simulate
 
 ACCOUNTS = ("ann", "bo")
@@ -41,13 +41,6 @@ _MAX_DELIVERIES = 60  # per round
 _TRACE_LINES = 60
 _ROUND_MARK = "sends new payments"
 _EXACT_BALANCES = "each balance is the sum of its account's payments"
-
-
-class PaymentError(AssertionError):
-    """A violated requirement. The arguments are what was observed and required, and a hint key."""
-
-    def __str__(self) -> str:
-        return str(self.args[0])
 
 
 @exercise(
@@ -90,13 +83,11 @@ def check(run_worker: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     for seed in seeds:
         count += 1
         if failure := find_failure(test, [seed]):
-            if not isinstance(failure.error, PaymentError):
-                raise failure.error  # the sandbox reports it with the learner's line
-            observed, required, hint = failure.error.args
-            lines = [str(entry) for entry in failure.timeline]
-            start = max(i for i, line in enumerate(lines) if _ROUND_MARK in line)
-            trace = lines[start:-1][:_TRACE_LINES]
-            return not_yet(observed, required, seed=seed, hint=hint, trace=trace)
+            if isinstance(failure.error, Rejected):
+                lines = [str(entry) for entry in failure.timeline]
+                start = max(i for i, line in enumerate(lines) if _ROUND_MARK in line)
+                failure.error.trace = tuple(lines[start:-1][:_TRACE_LINES])
+            raise failure.error  # the sandbox reports any other error with the learner's line
     return passed(f"{count} run{'s' * (count != 1)} with kills, pauses, timeouts and a failover")
 
 
@@ -206,7 +197,7 @@ class Bank:
         await js.add_consumer("PAYMENTS", config)
 
     async def run_round(self) -> None:
-        """Send four payments, and raise PaymentError unless each is acked and credited once."""
+        """Send four payments, and require that each is acked and credited once."""
         self._sim.log(f"{_ROUND_MARK}; the balances so far: {self._totals}")
         for _ in range(4):
             # With only two amounts, equal payments are common.
@@ -239,7 +230,7 @@ class Bank:
                 if self._workers.last_error and not self._workers.write_count:
                     observed += f", and every write has failed: {self._workers.last_error}"
                     hint = "writes_fail"
-                raise PaymentError(observed, "every payment is acked", hint)
+                raise Rejected(observed, "every payment is acked", hint=hint)
             await asyncio.sleep(1)
             info = await self._js.consumer_info("PAYMENTS", "billing")
 
@@ -251,7 +242,7 @@ class Bank:
         if balance < total and self._has_put(name):
             hint = "lost_update"
         observed = f"{name}'s payments total {total}, but the balance is {balance}"
-        raise PaymentError(observed, _EXACT_BALANCES, hint)
+        raise Rejected(observed, _EXACT_BALANCES, hint=hint)
 
     def _has_put(self, name: str) -> bool:
         """Return whether a worker has written an account without compare-and-set."""
@@ -264,7 +255,7 @@ def _parse_balance(name: str, value: bytes | None) -> float:
         balance: float = json.loads(value or b"")["balance"] + 0  # rejects a string
         return balance
     required = 'JSON with a number as its "balance"'
-    raise PaymentError(f"{name} has the value {short_repr(value)}", required, "invalid_value")
+    raise Rejected(f"{name} has the value {short_repr(value)}", required, hint="invalid_value")
 
 
 # Solutions, which `reveal` prints.
@@ -309,103 +300,3 @@ async def work_with_archive(subscription, kv):
                 await message.ack()
         except (Error, TimeoutError):
             await asyncio.sleep(0.2)
-
-
-# Wrong answers, which test the check.
-
-
-async def add_amount(kv, message, is_duplicate=lambda account: False, **fields):
-    """Credit a payment with compare-and-set, and retry after a conflict."""
-    payment = json.loads(message.data)
-    while True:
-        entry = await kv.get(payment["account"])
-        account = json.loads(entry.value)
-        if is_duplicate(account):
-            return
-        account |= {"balance": account["balance"] + payment["amount"], **fields}
-        with suppress(KeyWrongLastSequenceError):
-            await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
-            return
-
-
-async def add_amount_once(kv, message):
-    field = f"seen {message.metadata.sequence.stream}"
-    await add_amount(kv, message, lambda account: field in account, **{field: True})
-
-
-async def fetch_forever(subscription, timeout=5):
-    while True:
-        for message in await subscription.fetch(1, timeout=timeout):
-            yield message
-
-
-@wrong_answer(hint="credited_twice")
-async def work_with_marker_afterward(subscription, kv):
-    async for message in fetch_forever(subscription):
-        key = f"done.{message.metadata.sequence.stream}"
-        try:
-            await kv.get(key)
-        except KeyNotFoundError:
-            await add_amount(kv, message)
-            await kv.put(key, b"")
-        await message.ack()
-
-
-@wrong_answer(hint="credited_twice")
-async def work_without_second_check(subscription, kv):
-    async for message in fetch_forever(subscription):
-        field = f"seen {message.metadata.sequence.stream}"
-        if field not in json.loads((await kv.get(json.loads(message.data)["account"])).value):
-            await add_amount(kv, message, **{field: True})
-        await message.ack()
-
-
-@wrong_answer(hint="writes_fail")
-async def work_without_revision(subscription, kv):
-    async for message in fetch_forever(subscription):
-        await kv.update(json.loads(message.data)["account"], b"{}")
-
-
-@wrong_answer(hint="payment_lost")
-async def work_with_marker_first(subscription, kv):
-    async for message in fetch_forever(subscription):
-        with suppress(KeyWrongLastSequenceError):
-            await kv.create(f"done.{message.metadata.sequence.stream}", b"")
-            await add_amount(kv, message)
-        await message.ack()
-
-
-@wrong_answer(hint="payment_lost")
-async def work_with_highest_id(subscription, kv):
-    async for message in fetch_forever(subscription):
-        number = message.metadata.sequence.stream
-        await add_amount(kv, message, lambda account, n=number: account.get("n", 0) >= n, n=number)
-        await message.ack()
-
-
-@wrong_answer(hint="lost_update")
-async def work_with_put(subscription, kv):
-    kv.update = lambda key, value, last: kv.put(key, value)
-    async for message in fetch_forever(subscription):
-        await add_amount_once(kv, message)
-        await message.ack()
-
-
-@wrong_answer(hint="never_acks")
-async def work_without_ack(subscription, kv):
-    async for message in fetch_forever(subscription):
-        await add_amount_once(kv, message)
-
-
-@wrong_answer(hint="stops_fetching")
-async def work_without_timeout(subscription, kv):
-    async for message in fetch_forever(subscription, timeout=None):
-        await add_amount_once(kv, message)
-        await message.ack()
-
-
-@wrong_answer(hint="invalid_value")
-async def work_with_repr(subscription, kv):
-    async for message in fetch_forever(subscription):
-        await kv.put(json.loads(message.data)["account"], str({"balance": 0}).encode())
-        await message.ack()

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from kvcore.lab.checks.answers import solution, wrong_answer
-from kvcore.lab.checks.feedback import Verdict, VerdictStatus
+from kvcore.lab.checks.answers import solution
+from kvcore.lab.checks.feedback import Rejected, Verdict
 from kvcore.lab.checks.quiz import Question, questionnaire
 from kvcourse.exercises.lesson11_storage.fault_cases import CASES, run_case
 
@@ -52,14 +52,16 @@ _QUIZ = questionnaire(
 
 def _check(answers: object, seeds: Iterable[int]) -> Verdict:
     """Grade the answers, and add the simulated result of the first wrong case."""
-    verdict = _QUIZ.check(answers, seeds)
-    name = verdict.observed.partition(":")[0]
-    if verdict.status is not VerdictStatus.NOT_YET or name not in CASES or not verdict.hint:
-        return verdict
-    seed = 1
-    result = run_case(name, seed)
-    observed = f"{verdict.observed}; a simulation lost {result.lost} of {result.acked} acked writes"
-    return replace(verdict, observed=observed, seed=seed)
+    try:
+        return _QUIZ.check(answers, seeds)
+    except Rejected as rejection:
+        name = rejection.observed.partition(":")[0]
+        if name in CASES and rejection.hint:
+            result = run_case(name, next(iter(seeds)))
+            rejection.observed += (
+                f"; a simulation lost {result.lost} of {result.acked} acked writes"
+            )
+        raise
 
 
 check = replace(_QUIZ, check=_check)
@@ -78,23 +80,4 @@ lost_by_counting = solution(
         "R3, interval, power cut of the leader": "none",
         "R3, interval, partition and one power cut": "some",
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-lost_replicas_are_enough = wrong_answer(
-    {case: "none" if case.startswith("R3") else right for case, right in lost_by_counting.items()},
-    hint="trusts_unsynced_replicas",
-)
-
-lost_kill_is_a_power_cut = wrong_answer(
-    {case: "some" if "kill" in case else right for case, right in lost_by_counting.items()},
-    hint="treats_kill_as_power_loss",
-)
-
-lost_always_is_not_enough = wrong_answer(
-    {case: "some" if "always" in case else right for case, right in lost_by_counting.items()},
-    hint="expects_synced_write_lost",
 )

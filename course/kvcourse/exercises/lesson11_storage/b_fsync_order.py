@@ -9,12 +9,12 @@ A server finishes `persist` before it handles its next message.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, NoReturn, TypeAlias
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_violation
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcore.lab.checks.searches import Searches, search
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry, EntryKind, HardState
@@ -56,14 +56,6 @@ class PendingWork(NamedTuple):
     promises: Sent
 
 
-class PersistUsageError(Exception):
-    """`persist` wrote the wrong data, or did not send each message exactly once."""
-
-    def __init__(self, observed: str, required: str, hint: str) -> None:
-        super().__init__(observed)
-        self.observed, self.required, self.hint = observed, required, hint
-
-
 class DiskRecorder:
     """A fake disk that records writes and fsyncs."""
 
@@ -76,10 +68,10 @@ class DiskRecorder:
         if part is None or part == ():
             return
         if part is not self._work.hard and part is not self._work.entries:
-            raise PersistUsageError(
+            raise Rejected(
                 f"disk.write was given a {type(part).__name__}",
                 "work.hard or work.entries, unmodified",
-                "writes_wrong_data",
+                hint="writes_wrong_data",
             )
         self._steps.append("hard" if part is self._work.hard else "entries")
 
@@ -101,7 +93,7 @@ class SendRecorder:
 
 
 def record_steps(persist: Persist, work: PendingWork) -> list[object]:
-    """Run `persist` and return its steps in order; raise `PersistUsageError` on misuse."""
+    """Run `persist` and return its steps in order; raise `Rejected` on misuse."""
     steps: list[object] = []
     persist(work, DiskRecorder(work, steps), SendRecorder(work, steps))
     sent = [message for step in steps if isinstance(step, tuple) for message in step[1]]
@@ -110,10 +102,10 @@ def record_steps(persist: Persist, work: PendingWork) -> list[object]:
     if missing or len(sent) != len(required):
         part = "promises" if any(message in work.promises for message in missing) else "notices"
         observed = f"some of work.{part} never sent" if missing else "a message sent twice"
-        raise PersistUsageError(
+        raise Rejected(
             observed,
             "every message in work.notices and work.promises sent exactly once",
-            "drops_messages",
+            hint="drops_messages",
         )
     return steps
 
@@ -259,29 +251,24 @@ def _with_cache(disk: DiskBatch, cached: Cached) -> DiskBatch:
     },
     compare="One solution writes both parts and syncs once. The other syncs the hard state first, which is equally safe but costs two fsyncs. Sending notices early lets followers write in parallel.",
 )
-def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+def check(learner: Any, _seeds: Iterable[int]) -> Verdict:
     """Model-check `persist` during elections, then while a leader replicates an entry."""
-    seed = next(iter(seeds))
-    try:
-        result = search(SEARCHES, lambda bounds: PowerCutChecker(learner, bounds))
-    except PersistUsageError as error:
-        return not_yet(error.observed, error.required, seed=seed, hint=error.hint)
+    result = search(SEARCHES, lambda bounds: PowerCutChecker(learner, bounds))
     if result.counterexample is not None:
-        return _report_counterexample(result.counterexample, learner, seed)
+        _reject_counterexample(result.counterexample, learner)
     return passed(
         f"{result.states:,} states of three servers, with the power cut between any two steps"
     )
 
 
-def _report_counterexample(finding: Counterexample, persist: Persist, seed: int) -> Verdict:
+def _reject_counterexample(finding: Counterexample, persist: Persist) -> NoReturn:
     evidence = finding.evidence
     if finding.name not in (ELECTION_SAFETY, LEADER_COMPLETENESS):
         evidence = f"invalid log: {evidence}"
     events = [event.replace("crashes and restarts", "loses its power") for event in finding.events]
-    return not_yet(
+    raise Rejected(
         f"after {len(events)} events: {evidence}",
         _SAFETY_REQUIREMENT,
-        seed=seed,
         hint=_choose_hint(persist),
         trace=[f"{finding.name}: {finding.evidence}"]
         + [f"{number:3} {event}" for number, event in enumerate(events, 1)],
@@ -343,99 +330,3 @@ def persist_notices_first(work, disk, net):
             disk.write(part)
             disk.sync()
     net.send(work.promises)
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="sends_before_fsync")
-def persist_sends_before_sync(work, disk, net):
-    disk.write(work.hard)
-    disk.write(work.entries)
-    net.send(work.notices + work.promises)
-    disk.sync()
-
-
-@wrong_answer(hint="sends_before_fsync")
-def persist_sends_before_write(work, disk, net):
-    disk.write(work.entries)
-    disk.sync()
-    net.send(work.notices + work.promises)
-    disk.write(work.hard)
-    disk.sync()
-
-
-@wrong_answer(hint="missing_fsync")
-def persist_never_synced(work, disk, net):
-    disk.write(work.hard)
-    disk.write(work.entries)
-    net.send(work.notices)
-    net.send(work.promises)
-
-
-@wrong_answer(hint="fsync_before_write")
-def persist_synced_before_written(work, disk, net):
-    disk.sync()
-    disk.write(work.hard)
-    disk.write(work.entries)
-    net.send(work.notices + work.promises)
-
-
-@wrong_answer(hint="vote_not_persisted")
-def persist_unsynced_vote(work, disk, net):
-    disk.write(work.hard)
-    if work.entries:
-        disk.write(work.entries)
-        disk.sync()
-    net.send(work.notices + work.promises)
-
-
-@wrong_answer(hint="vote_not_persisted")
-def persist_vote_in_memory(work, disk, net):
-    if work.entries:
-        disk.write(work.hard)
-        disk.write(work.entries)
-        disk.sync()
-    net.send(work.notices + work.promises)
-
-
-@wrong_answer(hint="entries_not_persisted")
-def persist_leaves_entries_unsynced(work, disk, net):
-    if work.hard:
-        disk.write(work.hard)
-        disk.sync()
-    disk.write(work.entries)
-    net.send(work.notices + work.promises)
-
-
-@wrong_answer(hint="entries_before_term")
-def persist_writes_entries_before_term(work, disk, net):
-    disk.write(work.entries)
-    disk.sync()
-    disk.write(work.hard)
-    disk.sync()
-    net.send(work.notices + work.promises)
-
-
-@wrong_answer(hint="persists_only_one_part")
-def persist_writes_only_state_or_entries(work, disk, net):
-    disk.write(work.hard or work.entries)
-    disk.sync()
-    net.send(work.notices + work.promises)
-
-
-@wrong_answer(hint="drops_messages")
-def persist_drops_replies_without_write(work, disk, net):
-    net.send(work.notices)
-    if work.hard or work.entries:
-        disk.write(work.hard)
-        disk.write(work.entries)
-        disk.sync()
-        net.send(work.promises)
-
-
-@wrong_answer(hint="writes_wrong_data")
-def persist_writes_repr(work, disk, net):
-    disk.write(repr((work.hard, work.entries)).encode())
-    disk.sync()
-    net.send(work.notices + work.promises)

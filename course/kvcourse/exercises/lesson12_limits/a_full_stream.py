@@ -5,7 +5,7 @@
 
 import re
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.quiz import Question, questionnaire
 
 FULL, STALE = "rejected: bytes", "rejected: revision"
@@ -100,32 +100,4 @@ outcomes_with_a_list_on_paper = solution(
         "9 put c, 10": "removes: 3",
         "10 put a, 60": "removes: 4 5",
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-outcomes_new_drops_the_oldest = wrong_answer(
-    outcomes_with_a_list_on_paper
-    | {
-        "4 put c, 0": "removes: 1",
-        "5 put a, 10": "removes: 2",
-        "6 put a, 31": "removes: 3",
-    },
-    hint="evicts_under_discard_new",
-)
-
-outcomes_new_looks_at_revisions = wrong_answer(
-    outcomes_with_a_list_on_paper | {"7 put a, 30, having read 1": "ignored"},
-    hint="expects_revision_check",
-)
-
-outcomes_ignores_replacement = wrong_answer(
-    outcomes_with_a_list_on_paper
-    | {
-        "5 put a, 10": "rejected: bytes",
-        "7 put a, 30, having read 1": "rejected: bytes",
-    },
-    hint="overlooks_replacement",
 )

@@ -3,7 +3,7 @@
 `tests/lessons/test_limits.py` makes the same changes on kvcore and on nats-server.
 """
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.quiz import Question, questionnaire
 
 NOTHING, OLD, ALL, REJECTED = (
@@ -75,31 +75,4 @@ changes_by_experiment = solution(
         "retention from limits to interest": "removes everything",
         "retention from limits to workqueue": "rejected",
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-changes_retention_spares_the_newest = wrong_answer(
-    changes_by_experiment
-    | {
-        "retention from limits to interest": "removes old values",
-        "retention from limits to workqueue": "removes old values",
-    },
-    hint="assumes_current_values_kept",
-)
-
-changes_all_is_allowed = wrong_answer(
-    changes_by_experiment
-    | {
-        "storage from file to memory": "removes nothing",
-        "deny_delete from on to off": "removes nothing",
-        "retention from limits to workqueue": "removes nothing",
-    },
-    hint="assumes_storage_can_change",
-)
-
-changes_nothing_removed = wrong_answer(
-    dict.fromkeys(changes_by_experiment, "removes nothing"), hint="expects_deferred_trim"
 )

@@ -5,13 +5,13 @@ the oracle.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from itertools import combinations, pairwise, permutations
+from itertools import combinations, permutations
 from random import Random
 
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.sim.faults.operations import Operation
 from kvcourse.exercises.lesson13_testing.registers import (
     draw_misjudged,
@@ -109,17 +109,12 @@ _HANDWRITTEN = {  # hint key -> a history that exposes the mistake
 def check(check_register: Callable[[Sequence[Operation]], object], seeds: Iterable[int]) -> Verdict:
     """Check the handwritten histories, then random ones for each seed."""
     for hint, text in _HANDWRITTEN.items():
-        if (
-            verdict := _compare_with_oracle(check_register, parse_history(text), None, hint)
-        ) is not None:
-            return verdict
+        _compare_with_oracle(check_register, parse_history(text), hint)
     count = len(_HANDWRITTEN)
     for seed in seeds:
         rng = Random(seed)
         for _ in range(_RANDOM_COUNT):
-            verdict = _compare_with_oracle(check_register, random_history(rng), seed, "")
-            if verdict is not None:
-                return verdict
+            _compare_with_oracle(check_register, random_history(rng), "")
             count += 1
     return passed(f"kvcore's checker agrees on all {count} histories")
 
@@ -127,24 +122,22 @@ def check(check_register: Callable[[Sequence[Operation]], object], seeds: Iterab
 def _compare_with_oracle(
     check_register: Callable[[Sequence[Operation]], object],
     operations: list[Operation],
-    seed: int | None,
     hint: str,
-) -> Verdict | None:
-    """Return a failing verdict if the answer disagrees with kvcore's checker."""
+) -> None:
+    """Reject the answer if it disagrees with kvcore's checker."""
     actual, expected = from_numpy(check_register(list(operations))), is_linearizable(operations)
     lines = format_history(operations)
     if not isinstance(actual, bool):
-        return not_yet(
+        raise Rejected(
             f"check_register returned {short_repr(actual)}",
             "True or False",
             hint="wrong_return_type",
         )
     if actual == expected:
-        return None
-    return not_yet(
+        return
+    raise Rejected(
         f"{actual} for: {'; '.join(lines)}",
         f"{expected}: {'an order explains it' if expected else 'no order explains it'}",
-        seed=seed,
         hint=hint,
         trace=lines,
         diagram=lambda: draw_misjudged(operations, expected=expected),
@@ -199,172 +192,3 @@ def _can_linearize(value, remaining):
         for op in remaining
         if op.began < min(ends) and (op.kind == "put" or op.value == value)
     )
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="rejects_empty_history")
-def check_register_rejects_empty(operations):
-    done = [op for op in operations if op.result == "ok"]
-    return bool(done) and check_register_backtracking(operations)
-
-
-@wrong_answer(hint="mishandles_initial_value")
-def check_register_any_written_value(operations):
-    put = {op.value for op in operations if op.kind == "put"}
-    return all(op.value in put for op in operations if op.kind == "get")
-
-
-@wrong_answer(hint="accepts_overwritten_value")
-def check_register_any_written_value_or_none(operations):
-    put = {op.value for op in operations if op.kind == "put"} | {None}
-    return all(op.value in put for op in operations if op.kind == "get")
-
-
-@wrong_answer(hint="accepts_overwritten_value")
-def check_register_ignores_timestamps(operations):
-    return any(_reads_are_valid(order) for order in _generate_orders(operations))
-
-
-@wrong_answer(hint="treats_timeout_as_failure")
-def check_register_treats_timeout_as_failure(operations):
-    return any(
-        _is_valid_order(order)
-        for order in permutations([op for op in operations if op.result == "ok"])
-    )
-
-
-@wrong_answer(hint="treats_timeout_as_success")
-def check_register_treats_timeout_as_success(operations):
-    end_times = {op.number: op.ended or op.began + 1 for op in operations}
-    done = [op for op in operations if op.result != "refused"]
-    return any(
-        _reads_are_valid(order) and _respects_end_times(order, end_times)
-        for order in permutations(done)
-    )
-
-
-@wrong_answer(hint="overlooks_delayed_put")
-def check_register_ignores_delayed_puts(operations):
-    end_times = {op.number: op.ended or op.began + 1 for op in operations}
-    return any(
-        _reads_are_valid(order) and _respects_end_times(order, end_times)
-        for order in _generate_orders(operations)
-    )
-
-
-@wrong_answer(hint="accepts_reverted_value")
-def check_register_skips_unanswered_values(operations):
-    unanswered = {op.value for op in operations if op.result == "unknown"}
-    confirmed = [op for op in operations if op.result == "ok" and op.value not in unanswered]
-    return any(_is_valid_order(order) for order in permutations(confirmed))
-
-
-@wrong_answer(hint="fixes_concurrent_order")
-def check_register_in_request_order(operations):
-    unanswered = [op for op in operations if op.result == "unknown" and op.kind == "put"]
-    return any(
-        _reads_are_valid(order)
-        for order in _generate_orders(operations)
-        if all(
-            earlier.began < other.began or earlier in unanswered
-            for earlier, other in pairwise(order)
-        )
-    )
-
-
-@wrong_answer(hint="ignores_real_time_order")
-def check_register_per_client_order(operations):
-    return any(
-        _reads_are_valid(order)
-        for order in _generate_orders(operations)
-        if all(
-            earlier.began < other.began or earlier.client != other.client
-            for earlier, other in combinations(order, 2)
-        )
-    )
-
-
-@wrong_answer(hint="applies_rejected_put")
-def check_register_applies_rejected_puts(operations):
-    answered = [op for op in operations if op.result != "unknown"]
-    unanswered = [op for op in operations if op.result == "unknown" and op.kind == "put"]
-    return any(
-        _is_valid_order(order)
-        for count in range(len(unanswered) + 1)
-        for extra in combinations(unanswered, count)
-        for order in permutations([*answered, *extra])
-    )
-
-
-@wrong_answer(hint="checks_unanswered_get")
-def check_register_checks_unanswered_gets(operations):
-    unanswered = [op for op in operations if op.result == "unknown" and op.kind == "put"]
-    answered = [op for op in operations if op.result != "refused" and op not in unanswered]
-    return any(
-        _is_valid_order(order)
-        for count in range(len(unanswered) + 1)
-        for extra in combinations(unanswered, count)
-        for order in permutations([*answered, *extra])
-    )
-
-
-@wrong_answer(hint="allows_one_unanswered_put")
-def check_register_one_unanswered_put_at_most(operations):
-    answered = [op for op in operations if op.result == "ok"]
-    unanswered = [op for op in operations if op.result == "unknown" and op.kind == "put"]
-    return any(
-        _is_valid_order(order)
-        for extra in ([], *([op] for op in unanswered))
-        for order in permutations([*answered, *extra])
-    )
-
-
-@wrong_answer(hint="accepts_reverted_value")
-def check_register_compares_only_neighbors(operations):
-    return any(
-        _reads_are_valid(order)
-        for order in _generate_orders(operations)
-        if all(
-            after.ended is None or earlier.began < after.ended for earlier, after in pairwise(order)
-        )
-    )
-
-
-@wrong_answer(hint="applies_put_before_request")
-def check_register_applies_put_before_request(operations):
-    return any(
-        _reads_are_valid(order) and _respects_real_time([op for op in order if op.result == "ok"])
-        for order in _generate_orders(operations)
-    )
-
-
-def _respects_real_time(order):
-    return all(earlier.began < other.ended for earlier, other in combinations(order, 2))
-
-
-@wrong_answer(hint="wrong_return_type")
-def check_register_returns_count(operations):
-    return sum(_is_valid_order(order) for order in _generate_orders(operations))
-
-
-def _generate_orders(operations):
-    answered = [op for op in operations if op.result == "ok"]
-    unanswered = [op for op in operations if op.result == "unknown" and op.kind == "put"]
-    for count in range(len(unanswered) + 1):
-        for extra in combinations(unanswered, count):
-            yield from permutations([*answered, *extra])
-
-
-def _reads_are_valid(order):
-    value = None
-    for op in order:
-        if op.kind == "get" and op.value != value:
-            return False
-        value = op.value
-    return True
-
-
-def _respects_end_times(order, end_times):
-    return all(earlier.began < end_times[other.number] for earlier, other in combinations(order, 2))

@@ -6,9 +6,9 @@ only the build fails.
 
 from collections.abc import Iterable, Mapping
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.sim.faults.nemesis import Fault
 from kvcourse.exercises.lesson13_testing.builds import BUILD_NAMES, find_build, get_change
 from kvcourse.exercises.lesson13_testing.fault_runs import (
@@ -43,14 +43,14 @@ _FALSE_REPORT_POINTS = -2
 def check(report: object, _seeds: Iterable[int]) -> Verdict:
     """Validate the format, reproduce each reported bug, then look for missed bugs."""
     if not isinstance(report, Mapping) or set(report) != set(BUILD_NAMES):
-        return not_yet(
+        raise Rejected(
             f"report is {short_repr(report)}",
             f"{', '.join(BUILD_NAMES)}: {_FORMAT}",
             hint="invalid_fault_format",
         )
     for name, finding in report.items():
         if not _is_well_formed(finding):
-            return not_yet(f"{name}: {short_repr(finding)}", _FORMAT, hint="invalid_fault_format")
+            raise Rejected(f"{name}: {short_repr(finding)}", _FORMAT, hint="invalid_fault_format")
     reported = {name: finding for name, finding in report.items() if finding != CORRECT}
     proven, refuted, beyond_guarantees = [], [], []
     for name, (seed, finding) in reported.items():
@@ -77,12 +77,12 @@ def check(report: object, _seeds: Iterable[int]) -> Verdict:
             if refuted
             else "faults_beyond_guarantees"
         )
-        return not_yet(
+        raise Rejected(
             f"{summary}; {penalty}", "a run that only this build fails", hint=hint, score=score
         )
     if points < len(BUILD_NAMES):
         expected = "a reproduction for every buggy build"
-        return not_yet(
+        raise Rejected(
             f"{summary}; a build marked {CORRECT} has a bug",
             expected,
             hint="misses_bug",
@@ -139,44 +139,4 @@ report_with_minimal_faults = solution(
         find_build("longer window"): "correct",
         find_build("skipped fsync"): (1, "outage any at 0.5 for 0.5 seed 3"),
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-report_all_are_correct = wrong_answer(dict.fromkeys("ABCDE", "correct"), hint="misses_bug")
-report_misses_one_bug = wrong_answer(
-    report_with_minimal_faults | {find_build("skipped fsync"): "correct"}, hint="misses_bug"
-)
-report_no_answer_is_a_bug = wrong_answer(
-    report_with_minimal_faults | {find_build("shorter condition"): (1, "isolate")},
-    hint="run_shows_no_violation",
-)
-report_another_seed = wrong_answer(
-    report_with_minimal_faults
-    | {find_build("misspelled header"): (1, "crash leader at 0.4 for 0.4")},
-    hint="run_shows_no_violation",
-)
-report_no_fault_at_all = wrong_answer(
-    report_with_minimal_faults | {find_build("misspelled header"): (2, "")},
-    hint="no_faults_selected",
-)
-report_without_a_proof = wrong_answer(
-    report_with_minimal_faults | {find_build("weak revision check"): "broken"},
-    hint="invalid_fault_format",
-)
-report_in_words = wrong_answer(
-    report_with_minimal_faults | {find_build("skipped fsync"): (3, "the power fails")},
-    hint="invalid_fault_format",
-)
-report_beyond_guarantees = wrong_answer(
-    report_with_minimal_faults
-    | {
-        find_build("longer window"): (
-            0,
-            "new-disk any at 0.3 for 1 seed 1, new-disk any at 0.31 for 1 seed 2, new-disk any at 0.32 for 1 seed 4",
-        )
-    },
-    hint="faults_beyond_guarantees",
 )

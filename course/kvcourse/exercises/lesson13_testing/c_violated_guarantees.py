@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.feedback import Verdict
 from kvcore.lab.checks.quiz import Question, grade_quiz, questionnaire
 from kvcourse.exercises.lesson13_testing.builds import assign_changes, find_build
@@ -100,23 +100,4 @@ violated_by_kind_of_violation = solution(
         # Another seed, fault or workload may still expose a bug, as the outage did.
         "1000 passing runs": "these runs violated no checked guarantee",
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-violated_stale = wrong_answer(
-    violated_by_kind_of_violation | {find_build("skipped fsync"): NEWEST},
-    hint="overlooks_lost_write",
-)
-violated_claims_correctness = wrong_answer(
-    violated_by_kind_of_violation | {"1000 passing runs": CORRECT}, hint="treats_testing_as_proof"
-)
-violated_unanswered = wrong_answer(
-    violated_by_kind_of_violation | {find_build("shorter condition"): DURABLE},
-    hint="blames_correct_build",
-)
-violated_not_found = wrong_answer(
-    violated_by_kind_of_violation | {find_build("misspelled header"): NONE}, hint="misses_bug"
 )

@@ -6,20 +6,19 @@ during an acquire, and one that changes owner while the old owner's release is i
 """
 
 import asyncio
-import contextlib
 from collections.abc import Iterable
 from random import Random
-from typing import Any
+from typing import Any, NoReturn
 
 from nats.aio.client import Client
 from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_interleaving
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
 from kvcore.player.call_text import describe
@@ -64,34 +63,28 @@ WRONG_LAST_SEQUENCE = 10071
 )
 def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Run every lock scenario in one simulation per seed."""
-    acquire, release = learner
     orders = 0
     for seed in seeds:
         try:
-            result: Verdict | int = in_simulation(_run_scenarios, acquire, release, seed=seed)
-        except (KeyWrongLastSequenceError, KeyNotFoundError) as error:  # These have no err_code.
-            return _report_uncaught_error(error, learner, seed)
-        except APIError as error:
-            if error.err_code != WRONG_LAST_SEQUENCE:
-                raise
-            return _report_uncaught_error(error, learner, seed)
-        if isinstance(result, Verdict):
-            return result
-        orders = result
+            orders = in_simulation(_run_scenarios, learner, seed=seed)
+        except (APIError, KeyNotFoundError, KeyWrongLastSequenceError) as error:
+            _reject_uncaught_error(error, learner)
     return passed(
         f"release, expiry, a delayed release, and all {orders} interleavings of two acquires"
     )
 
 
-def _report_uncaught_error(error: APIError, learner: tuple[Any, Any], seed: int) -> Verdict:
-    """Build the verdict for an API error that `acquire` or `release` did not catch."""
+def _reject_uncaught_error(error: APIError, learner: tuple[Any, Any]) -> NoReturn:
+    """Reject an answer that let an expected API error propagate; re-raise any other."""
+    is_expected = isinstance(error, KeyWrongLastSequenceError | KeyNotFoundError)  # no err_code
+    if not is_expected and error.err_code != WRONG_LAST_SEQUENCE:
+        raise error
     line = format_error_line(error, find_source_files(learner))
     is_absent = isinstance(error, KeyNotFoundError)
     cause = "the key was missing" if is_absent else "a request was rejected"
-    return not_yet(
+    raise Rejected(
         f"{cause}, and {type(error).__name__} was not caught" + f" at {line}" * bool(line),
         "acquire returns a token or None; release returns True or False",
-        seed=seed,
         hint="mishandles_missing_key" if is_absent else "rejection_not_caught",
     )
 
@@ -99,10 +92,9 @@ def _report_uncaught_error(error: APIError, learner: tuple[Any, Any], seed: int)
 class _LockScenario:
     """A driver that calls the learner's functions on one lock and records a trace."""
 
-    def __init__(self, learner: tuple[Any, Any], lock: str, seed: int) -> None:
+    def __init__(self, learner: tuple[Any, Any], lock: str) -> None:
         self.acquire_, self.release_ = learner
         self.lock = lock
-        self.seed = seed
         self.lines: list[str] = []
 
     async def acquire(self, kv: KeyValue, owner: str) -> Any:
@@ -125,113 +117,98 @@ class _LockScenario:
         """Return whether the learner's `acquire` refuses the lock to a third client."""
         return not _is_token(await call_answer(self.acquire_, kv, self.lock, "eve", seconds=60))
 
-    def reject(self, required: str, hint: str) -> Verdict:
+    def reject(self, required: str, hint: str) -> NoReturn:
         recent_steps = "; ".join(self.lines[-3:])
-        return not_yet(recent_steps, required, seed=self.seed, hint=hint, trace=tuple(self.lines))
+        raise Rejected(recent_steps, required, hint=hint, trace=self.lines)
 
 
 def _is_token(token: object) -> bool:
     return token is not None and token is not False
 
 
-async def _run_scenarios(
-    cluster: BaseCluster, acquire: Any, release: Any, seed: int
-) -> Verdict | int:
+async def _run_scenarios(cluster: BaseCluster, learner: tuple[Any, Any], seed: int) -> int:
     rng = Random(seed)
     holder, rival = rng.sample(("ann", "bo", "cy", "di"), 2)
     nc = {name: await cluster.connect() for name in (holder, rival)}
     js = nc[holder].jetstream()
     kv = {holder: await js.create_key_value(bucket="locks", ttl=TTL_SECONDS)}
     kv[rival] = await nc[rival].jetstream().key_value("locks")
-    learner = (acquire, release)
     words = ("door", "gate", "deploy", "backup", "late", "build")
-    locks = (f"{word}-{rng.randrange(10, 99)}" for word in words)
-    verdict = (
-        await _check_acquire(_LockScenario(learner, next(locks), seed), kv, holder, rival)
-        or await _check_release(_LockScenario(learner, next(locks), seed), kv, holder, rival)
-        or await _check_expiry(_LockScenario(learner, next(locks), seed), kv, holder, rival)
-        or await _check_delayed_release(
-            _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[holder], write=1
-        )
-        or await _check_delayed_release(
-            _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[holder], write=2
-        )
-        or await _check_expiry_during_acquire(
-            _LockScenario(learner, next(locks), seed), kv, holder, rival, nc[rival]
-        )
-    )
-    return verdict or await _check_concurrent_acquire(cluster, learner, seed)
+    locks = (_LockScenario(learner, f"{word}-{rng.randrange(10, 99)}") for word in words)
+    for check_lock in (_check_acquire, _check_release, _check_expiry):
+        await check_lock(next(locks), kv, holder, rival)
+    for write in (1, 2):
+        await _check_delayed_release(next(locks), kv, holder, rival, nc[holder], write=write)
+    await _check_expiry_during_acquire(next(locks), kv, holder, rival, nc[rival])
+    return await _check_concurrent_acquire(cluster, learner)
 
 
 async def _check_acquire(
     scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str
-) -> Verdict | None:
+) -> None:
     loop = asyncio.get_running_loop()
     token = await scenario.acquire(kv[holder], holder)
     if not _is_token(token):
-        return scenario.reject("a token: the lock is free", "free_lock_not_acquired")
+        scenario.reject("a token: the lock is free", "free_lock_not_acquired")
     if await _read_value(kv[holder], scenario.lock) is None:
-        return scenario.reject(f"a write to the key {scenario.lock!r}", "wrong_key")
+        scenario.reject(f"a write to the key {scenario.lock!r}", "wrong_key")
     start = loop.time()
     early_token = await scenario.acquire(kv[rival], rival)
     if loop.time() - start > MAX_ACQUIRE_SECONDS:
-        return scenario.reject("None, without blocking", "acquire_blocks")
+        scenario.reject("None, without blocking", "acquire_blocks")
     if _is_token(early_token):
-        return scenario.reject(f"None: {holder} holds the lock", "overwrites_owner")
+        scenario.reject(f"None: {holder} holds the lock", "overwrites_owner")
     if _is_token(await scenario.acquire(kv[rival], holder)):
-        return scenario.reject("None: the lock is already held", "trusts_owner_name")
-    return None
+        scenario.reject("None: the lock is already held", "trusts_owner_name")
 
 
 async def _check_release(
     scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str
-) -> Verdict | None:
+) -> None:
     token = await scenario.acquire(kv[holder], holder)
     released = await scenario.release(kv[holder], token, holder)
     if released is not True:
-        return scenario.reject("True: the caller still held the lock", "denies_valid_release")
+        scenario.reject("True: the caller still held the lock", "denies_valid_release")
     rival_token = await scenario.acquire(kv[rival], rival)
     if not _is_token(rival_token):
         is_locked = bool(await _read_value(kv[rival], scenario.lock))
-        return scenario.reject(
+        scenario.reject(
             "a token: the lock was released",
             "release_keeps_lock" if is_locked else "free_lock_not_acquired",
         )
     if await scenario.release(kv[holder], token, holder) is not False or not await scenario.is_held(
         kv[rival]
     ):
-        return scenario.reject(f"False, and {rival} keeps the lock", "releases_rival_lock")
+        scenario.reject(f"False, and {rival} keeps the lock", "releases_rival_lock")
     if await scenario.release(kv[rival], rival_token, rival) is not True:
-        return scenario.reject("True: the caller still held the lock", "denies_valid_release")
-    return None
+        scenario.reject("True: the caller still held the lock", "denies_valid_release")
 
 
 async def _check_expiry(
     scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str
-) -> Verdict | None:
+) -> None:
     token = await scenario.acquire(kv[holder], holder)
     if not _is_token(token):
-        return scenario.reject("a token: the lock is free", "free_lock_not_acquired")
+        scenario.reject("a token: the lock is free", "free_lock_not_acquired")
     await scenario.wait(TTL_SECONDS + 2)
     if await scenario.release(kv[holder], token, holder) is not False:
-        return scenario.reject("False: the lock has expired", "ignores_expiry")
+        scenario.reject("False: the lock has expired", "ignores_expiry")
     new_token = await scenario.acquire(kv[holder], holder)
     if not _is_token(new_token):
-        return scenario.reject("a token: the lock is free", "free_lock_not_acquired")
+        scenario.reject("a token: the lock is free", "free_lock_not_acquired")
     if await scenario.release(kv[holder], token, holder) is not False or not await scenario.is_held(
         kv[holder]
     ):
-        return scenario.reject(
+        scenario.reject(
             "False: that token has expired, and the new lease must remain", "token_not_unique"
         )
     await scenario.wait(TTL_SECONDS + 2)
     rival_token = await scenario.acquire(kv[rival], rival)
     if not _is_token(rival_token):
-        return scenario.reject("a token: the lock has expired", "free_lock_not_acquired")
+        scenario.reject("a token: the lock has expired", "free_lock_not_acquired")
     released = await scenario.release(kv[holder], new_token, holder)
     if released is not False or not await scenario.is_held(kv[rival]):
-        return scenario.reject(f"False, and {rival} keeps the lock", "releases_rival_lock")
-    return None
+        scenario.reject(f"False, and {rival} keeps the lock", "releases_rival_lock")
 
 
 async def _check_delayed_release(
@@ -242,7 +219,7 @@ async def _check_delayed_release(
     owner: Client,
     *,
     write: int,
-) -> Verdict | None:
+) -> None:
     """Delay a release's first or second `write` until another client holds the expired lock."""
     token = await scenario.acquire(kv[holder], holder)
     await scenario.wait(TTL_SECONDS - 1)
@@ -253,7 +230,7 @@ async def _check_delayed_release(
             if await advance_to_write(call, gate):
                 gate.deliver_next()
         if not await advance_to_write(call, gate) and write > 1:
-            return None
+            return
         scenario.lines.append(f"{holder} begins to release")
         await scenario.wait(2 if write == 1 else TTL_SECONDS + 1)  # a write restarts the TTL
         rival_token = await scenario.acquire(kv[rival], rival)
@@ -261,18 +238,18 @@ async def _check_delayed_release(
     await asyncio.sleep(0.1)  # the write arrives even if the client has stopped waiting
     scenario.lines += [describe(exchange).text for exchange in recorder.exchanges]
     if not _is_token(rival_token):
-        return scenario.reject("a token: the lock has expired", "free_lock_not_acquired")
+        scenario.reject("a token: the lock has expired", "free_lock_not_acquired")
     has_timed_out = isinstance(call.exception(), TimeoutError)
     released = "a timeout" if has_timed_out else call.result()
     if (write == 1 and released is not False) or not await scenario.is_held(kv[rival]):
         scenario.lines.append(f"release ended with {released}; {rival} had the lock")
-        return scenario.reject(f"False, and {rival} keeps the lock", "check_then_delete")
-    return None
+        scenario.reject(f"False, and {rival} keeps the lock", "check_then_delete")
+    return
 
 
 async def _check_expiry_during_acquire(
     scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str, client: Client
-) -> Verdict | None:
+) -> None:
     """Let the lock expire between the first and second requests of the rival's acquire."""
     await scenario.acquire(kv[holder], holder)
     await scenario.wait(TTL_SECONDS - 1)
@@ -286,15 +263,12 @@ async def _check_expiry_during_acquire(
         token = await call
     except KeyNotFoundError:
         scenario.lines.append("the lock has expired, and acquire raises KeyNotFoundError")
-        return scenario.reject("a token or None", "expires_during_acquire")
+        scenario.reject("a token or None", "expires_during_acquire")
     if _is_token(token) and not await scenario.is_held(kv[rival]):
-        return scenario.reject(f"None: {rival} never wrote the key", "expires_during_acquire")
-    return None
+        scenario.reject(f"None: {rival} never wrote the key", "expires_during_acquire")
 
 
-async def _check_concurrent_acquire(
-    cluster: BaseCluster, learner: tuple[Any, Any], seed: int
-) -> Verdict | int:
+async def _check_concurrent_acquire(cluster: BaseCluster, learner: tuple[Any, Any]) -> int:
     """Check that exactly one of two concurrent acquires succeeds in every interleaving."""
     handles, gates, clients = {}, {}, {}
     for name in ("A", "B"):
@@ -316,10 +290,9 @@ async def _check_concurrent_acquire(
             calls = ", ".join(
                 f"{describe(e).client} {describe(e).label}" for e in recorder.exchanges
             )
-            return not_yet(
+            raise Rejected(
                 f"interleaving {interleaving.text}: {calls}: {len(owners)} owners",
                 "one owner, in every interleaving",
-                seed=seed,
                 hint="check_then_put" if owners else "free_lock_not_acquired",
                 trace=[f"interleaving {interleaving.text}:", *(f"  {step}" for step in steps)],
                 diagram=defer_interleaving(recorder.exchanges),
@@ -378,190 +351,3 @@ async def release_empty_is_free(kv, lock, token):
     except KeyWrongLastSequenceError:
         return False
     return True
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="overwrites_owner", part="acquire")
-async def acquire_overwrites_owner(kv, lock, owner):
-    return await kv.put(lock, owner.encode())
-
-
-@wrong_answer(hint="check_then_put", part="acquire")
-async def acquire_check_then_put(kv, lock, owner):
-    try:
-        await kv.get(lock)
-    except KeyNotFoundError:
-        return await kv.put(lock, owner.encode())
-    return None
-
-
-@wrong_answer(hint="releases_rival_lock", part="release")
-async def release_deletes_any_owner(kv, lock, token):
-    try:
-        await kv.get(lock)
-    except KeyNotFoundError:
-        return False
-    return await kv.delete(lock)
-
-
-@wrong_answer(hint="releases_rival_lock", part="release")
-async def release_ignores_token(kv, lock, token):
-    return await kv.delete(lock)
-
-
-@wrong_answer(hint="ignores_expiry", part="release")
-async def release_true_when_expired(kv, lock, token):
-    try:
-        entry = await kv.get(lock)
-    except KeyNotFoundError:
-        return True
-    return entry.revision == token and await kv.delete(lock, last=token)
-
-
-@wrong_answer(hint="check_then_delete", part="release")
-async def release_check_then_delete(kv, lock, token):
-    try:
-        entry = await kv.get(lock)
-    except KeyNotFoundError:
-        return False
-    return entry.revision == token and await kv.delete(lock)
-
-
-@wrong_answer(hint="check_then_delete", part="release")
-async def release_renews_then_purges(kv, lock, token):
-    try:
-        await kv.update(lock, b"releasing", last=token)
-    except KeyWrongLastSequenceError:
-        return False
-    return await kv.purge(lock)
-
-
-@wrong_answer(hint="wrong_key", part="acquire")
-async def acquire_uses_fixed_key(kv, lock, owner):
-    return await acquire_create_and_delete(kv, "lock", owner)
-
-
-@wrong_answer(hint="trusts_owner_name", part="acquire")
-async def acquire_recognizes_own_name(kv, lock, owner):
-    with contextlib.suppress(KeyNotFoundError):
-        entry = await kv.get(lock)
-        return entry.revision if entry.value == owner.encode() else None
-    return await acquire_create_and_delete(kv, lock, owner)
-
-
-@wrong_answer(hint="acquire_blocks", part="acquire")
-async def acquire_waits_for_the_lock(kv, lock, owner):
-    while True:
-        try:
-            return await kv.create(lock, owner.encode())
-        except KeyWrongLastSequenceError:
-            await asyncio.sleep(0.5)
-
-
-@wrong_answer(hint="free_lock_not_acquired", part="acquire")
-async def acquire_ignores_tombstone(kv, lock, owner):
-    try:
-        return await kv.update(lock, owner.encode(), last=0)
-    except KeyWrongLastSequenceError:
-        return None
-
-
-@wrong_answer(hint="release_keeps_lock", part="release")
-async def release_never_deletes(kv, lock, token):
-    try:
-        return (await kv.get(lock)).revision == token
-    except KeyNotFoundError:
-        return False
-
-
-@wrong_answer(hint="denies_valid_release", part="release")
-async def release_always_false(kv, lock, token):
-    with contextlib.suppress(APIError):
-        await kv.delete(lock, last=token)
-    return False
-
-
-async def _acquire_with_name_as_token(kv, lock, owner):
-    try:
-        await kv.create(lock, owner.encode())
-    except KeyWrongLastSequenceError:
-        return None
-    return owner
-
-
-acquire_name_then_delete = wrong_answer(
-    _acquire_with_name_as_token,
-    hint="mishandles_missing_key",
-    part="acquire",
-    approach="name_then_delete",
-)
-
-
-@wrong_answer(hint="mishandles_missing_key", part="release", approach="name_then_delete")
-async def release_name_then_delete(kv, lock, token):
-    if (await kv.get(lock)).value.decode() == token:
-        return await kv.delete(lock)
-    return False
-
-
-acquire_compares_names = wrong_answer(
-    _acquire_with_name_as_token, hint="token_not_unique", part="acquire", approach="compares_names"
-)
-
-
-@wrong_answer(hint="token_not_unique", part="release", approach="compares_names")
-async def release_compares_names(kv, lock, token):
-    try:
-        entry = await kv.get(lock)
-        return entry.value.decode() == token and await kv.delete(lock, last=entry.revision)
-    except APIError:
-        return False
-
-
-@wrong_answer(hint="releases_rival_lock", part="release")
-async def release_uses_latest_revision(kv, lock, token):
-    try:
-        return await kv.delete(lock, last=(await kv.get(lock)).revision)
-    except APIError:
-        return False
-
-
-@wrong_answer(hint="releases_rival_lock", part="release")
-async def release_purges_key(kv, lock, token):
-    try:
-        await kv.get(lock)
-    except KeyNotFoundError:
-        return False
-    return await kv.purge(lock)
-
-
-@wrong_answer(hint="rejection_not_caught", part="release")
-async def release_catches_wrong_exception(kv, lock, token):
-    try:
-        return await kv.delete(lock, last=token)
-    except KeyWrongLastSequenceError:
-        return False
-
-
-@wrong_answer(hint="rejection_not_caught", part="acquire")
-async def acquire_check_then_create(kv, lock, owner):
-    try:
-        await kv.get(lock)
-    except KeyNotFoundError:
-        return await kv.create(lock, owner.encode())
-    return None
-
-
-@wrong_answer(hint="error", part="acquire")
-async def acquire_forgot_to_encode(kv, lock, owner):
-    return await kv.create(lock, owner)
-
-
-@wrong_answer(hint="expires_during_acquire", part="acquire")
-async def acquire_catches_only_rejection(kv, lock, owner):
-    try:
-        return await kv.create(lock, owner.encode())
-    except KeyWrongLastSequenceError:
-        return None

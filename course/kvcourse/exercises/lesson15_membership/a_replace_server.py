@@ -16,9 +16,9 @@ from nats.errors import Error as NatsError
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.replicas import ReplicaStatus
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.sim.hosts.views import META
 from kvcourse.exercises.lesson15_membership.experiments import (
@@ -60,9 +60,7 @@ def check(replace_server: Any, seeds: Iterable[int]) -> Verdict:
     """Run each case in a new cluster for each seed."""
     for seed in seeds:
         for case in (SLOW_COPY, OUTAGE, DEAD):
-            verdict = in_simulation(_run_case, replace_server, case, seed=seed, servers=3)
-            if verdict is not None:
-                return verdict
+            in_simulation(_run_case, replace_server, case, seed=seed, servers=3)
     return passed("replaced a running and a dead server, despite a stalled copy and reboots")
 
 
@@ -72,12 +70,12 @@ class _FaultyCluster(SimulatedCluster):
     def __init__(self, cluster: SimulatedCluster, case: str, seed: int) -> None:
         super().__init__(cluster.simulation)
         rng = Random(f"{seed}/{case}")
-        self.case, self.seed = case, seed
+        self.case = case
         self.old = rng.choice(("n1", "n2", "n3"))
         self.others = [server.name for server in self.servers if server.name != self.old]
         self.is_wiped = False
         self.query_error: Exception | None = None
-        self.mistake: Verdict | None = None
+        self.mistake: Rejected | None = None
         self._stall_seconds = _LONG_STALL_SECONDS if seed % 2 else rng.uniform(12, 20)
         self._queried = asyncio.Event()
         self._new: list[str] = []
@@ -123,12 +121,11 @@ class _FaultyCluster(SimulatedCluster):
         return any(name in view.voters for view in self.views(BUCKET) for name in self._new)
 
     def reject(self, observed: str, required: str, hint: str) -> None:
-        """Record a mistake, unless there was an earlier one."""
+        """Record the first mistake. If it were raised here, the procedure could catch it."""
         if self.mistake is None:
-            self.mistake = not_yet(
+            self.mistake = Rejected(
                 f"replacing {self.old} ({self.case}): {observed}",
                 required,
-                seed=self.seed,
                 hint=hint,
                 trace=self._steps,
             )
@@ -160,7 +157,7 @@ class _FaultyCluster(SimulatedCluster):
             await self.heal()
 
 
-async def _run_case(plain: BaseCluster, procedure: Any, case: str, seed: int) -> Verdict | None:
+async def _run_case(plain: BaseCluster, procedure: Any, case: str, seed: int) -> None:
     assert isinstance(plain, SimulatedCluster)
     await create_orders(plain)
     cluster = _FaultyCluster(plain, case, seed)
@@ -179,7 +176,8 @@ async def _run_case(plain: BaseCluster, procedure: Any, case: str, seed: int) ->
             raise
         cluster.reject(observed, "a completed replacement", hint)
     _check_final_state(cluster)
-    return cluster.mistake
+    if cluster.mistake is not None:
+        raise cluster.mistake
 
 
 def _check_final_state(cluster: _FaultyCluster) -> None:
@@ -223,106 +221,3 @@ async def replace_when_three_remain(cluster, old, bucket):
             continue
         remaining = {replica.server for replica in replicas if replica.is_current} - {old}
     await cluster.replace_disk(old)
-
-
-# Wrong answers, which test the check.
-
-
-async def _list_current(cluster, bucket):
-    return [replica.server for replica in await cluster.replicas(bucket) if replica.is_current]
-
-
-async def _wait_until_current(cluster, bucket, name):
-    while True:
-        with suppress(NatsError, RuntimeError):
-            if name in await _list_current(cluster, bucket):
-                return
-        await asyncio.sleep(1)
-
-
-@wrong_answer(hint="removes_first")
-async def replace_removes_first(cluster, old, bucket):
-    await cluster.remove_server(old)
-    await _wait_until_current(cluster, bucket, await cluster.add_server())
-    await cluster.replace_disk(old)
-
-
-@wrong_answer(hint="wipes_too_early")
-async def replace_wipes_first(cluster, old, bucket):
-    await cluster.replace_disk(old)
-    new = await cluster.add_server()
-    await cluster.remove_server(old)
-    await _wait_until_current(cluster, bucket, new)
-
-
-@wrong_answer(hint="wipes_too_early")
-async def replace_sleeps(cluster, old, bucket):
-    await cluster.add_server()
-    await cluster.remove_server(old)
-    await asyncio.sleep(90)
-    await cluster.replace_disk(old)
-
-
-@wrong_answer(hint="wipes_too_early")
-async def replace_wipes_after_timeout(cluster, old, bucket):
-    new = await cluster.add_server()
-    await cluster.remove_server(old)
-    with suppress(TimeoutError):
-        await asyncio.wait_for(_wait_until_current(cluster, bucket, new), 60)
-    await cluster.replace_disk(old)
-
-
-@wrong_answer(hint="wipes_too_early")
-async def replace_counts_old_server(cluster, old, bucket):
-    await cluster.add_server()
-    await cluster.remove_server(old)
-    current = []
-    while len(current) < 3:
-        with suppress(NatsError, RuntimeError):
-            current = await _list_current(cluster, bucket)
-    await cluster.replace_disk(old)
-
-
-@wrong_answer(hint="wipes_too_early")
-async def replace_treats_error_as_done(cluster, old, bucket):
-    new = await cluster.add_server()
-    await cluster.remove_server(old)
-    with suppress(NatsError, RuntimeError):
-        while new not in await _list_current(cluster, bucket):
-            await asyncio.sleep(1)
-    await cluster.replace_disk(old)
-
-
-@wrong_answer(hint="returns_too_early")
-async def replace_does_not_wait(cluster, old, bucket):
-    await cluster.add_server()
-    await cluster.remove_server(old)
-
-
-@wrong_answer(hint="never_finishes")
-async def replace_waits_before_removal(cluster, old, bucket):
-    await _wait_until_current(cluster, bucket, await cluster.add_server())
-    await cluster.remove_server(old)
-    await cluster.replace_disk(old)
-
-
-@wrong_answer(hint="never_finishes")
-async def replace_waits_for_dead_server(cluster, old, bucket):
-    await _wait_until_current(cluster, bucket, old)
-    await replace_when_new_is_current(cluster, old, bucket)
-
-
-@wrong_answer(hint="stops_at_error")
-async def replace_raises_without_leader(cluster, old, bucket):
-    new = await cluster.add_server()
-    await cluster.remove_server(old)
-    while new not in await _list_current(cluster, bucket):
-        await asyncio.sleep(1)
-    await cluster.replace_disk(old)
-
-
-@wrong_answer(hint="keeps_old_server")
-async def replace_never_wipes(cluster, old, bucket):
-    new = await cluster.add_server()
-    await cluster.remove_server(old)
-    await _wait_until_current(cluster, bucket, new)

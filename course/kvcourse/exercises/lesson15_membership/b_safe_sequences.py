@@ -1,6 +1,6 @@
 """15b: classify five maintenance sequences. `tests/lessons/test_membership.py` runs each one."""
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.quiz import Question, questionnaire
 
 CHOICES = ("available", "waits", "needs recovery")
@@ -58,17 +58,4 @@ end_states_by_counting = solution(
         "4 long absence": "available",
         "5 two servers": "needs recovery",
     }
-)
-
-
-# Wrong answers, which test the check.
-
-end_states_trust_survivor = wrong_answer(
-    end_states_by_counting | {"2 two wipes": "waits"}, hint="counts_empty_voters"
-)
-end_states_fear_rolling_wipe = wrong_answer(
-    end_states_by_counting | {"1 rolling wipe": "waits"}, hint="overlooks_catch_up"
-)
-end_states_give_up_on_follower = wrong_answer(
-    end_states_by_counting | {"4 long absence": "needs recovery"}, hint="overlooks_snapshot"
 )

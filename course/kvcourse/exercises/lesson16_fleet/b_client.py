@@ -15,9 +15,9 @@ from typing import Any
 from nats.errors import Error
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import fleet_view
@@ -43,10 +43,6 @@ INVALID_VALUES = {
     "a JSON string": b'"v2"',
     "too many retries": json.dumps(make_release({**V2, "retries": 9}, by="x")).encode(),
 }
-
-
-class ClientCheckError(Exception):
-    """A failed expectation. Its arguments are the hint key, observed text and required text."""
 
 
 class ClientScenario:
@@ -92,15 +88,17 @@ class ClientScenario:
             if error is not None and not isinstance(error, Error | ValueError):
                 raise error  # a programming error: show the learner its line
             outcome = f"ended with {type(error).__name__}" if error else "returned"
-            raise ClientCheckError(
-                "follow_exits", f"follow {outcome}", "it runs as long as the service"
+            raise Rejected(
+                f"follow {outcome}", "it runs as long as the service", hint="follow_exits"
             )
         self.service.tick(self.fleet.clock())
         actual = self.service.client.get()
         self.steps.append(f"{self.fleet.clock():6.1f} s    get() returns {_format_release(actual)}")
         if actual != self.expected:
-            raise ClientCheckError(
-                hint, f"get() returned {_format_release(actual)}", _format_release(self.expected)
+            raise Rejected(
+                f"get() returned {_format_release(actual)}",
+                _format_release(self.expected),
+                hint=hint,
             )
 
     def expect_age(self, hint: str, minimum: float, maximum: float) -> None:
@@ -108,8 +106,8 @@ class ClientScenario:
         age = self.service.client.age()
         self.steps.append(f"{self.fleet.clock():6.1f} s    age() returns {short_repr(age)}")
         if not isinstance(age, int | float) or not minimum <= age <= maximum:
-            raise ClientCheckError(
-                hint, f"age() returned {short_repr(age)}", f"{minimum:g} to {maximum:g} s"
+            raise Rejected(
+                f"age() returned {short_repr(age)}", f"{minimum:g} to {maximum:g} s", hint=hint
             )
 
 
@@ -248,35 +246,26 @@ PHASES = (_start_during_outage, _publish_releases, _partition_zone, _serve_stale
 def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Test the learner's client through an outage, releases, a partition and stale reads."""
     for seed in seeds:
-        verdict = in_simulation(_check_seed, learner, seed=seed, servers=3)
-        if verdict is not None:
-            return verdict
+        in_simulation(_check_seed, learner, seed=seed, servers=3)
     return passed(
         "handles an outage at startup, invalid values, a partition, restarts and stale reads"
     )
 
 
-async def _check_seed(cluster: BaseCluster, learner: Any, seed: int) -> Verdict | None:
+async def _check_seed(cluster: BaseCluster, learner: Any, seed: int) -> None:
     fleet = await Fleet.open(cluster, learner, names=())
     scenario = ClientScenario(fleet)
     try:
         for phase in PHASES:
             await phase(scenario)
-    except ClientCheckError as wrong:
-        hint, observed, required = wrong.args
-        last_step = next(reversed(scenario.step_starts))
-        return not_yet(
-            f"{last_step}: {observed}",
-            required,
-            seed=seed,
-            hint=hint,
-            trace=scenario.steps,
-            diagram=partial(scenario.draw, fleet.clock() + 1),
-        )
+    except Rejected as rejection:
+        rejection.observed = f"{next(reversed(scenario.step_starts))}: {rejection.observed}"
+        rejection.trace = tuple(scenario.steps)
+        rejection.diagram = partial(scenario.draw, fleet.clock() + 1)
+        raise
     finally:
         await scenario.service.stop()
         await fleet.close()
-    return None
 
 
 # Solutions, which `reveal` prints.
@@ -350,107 +339,3 @@ class ConfigClientWatchAndPoll:
                 release = json.loads(entry.value)
                 if not find_problems(release):
                     self.disk["newest"] = entry.revision, release
-
-
-# Wrong answers, which test the check.
-
-
-@wrong_answer(hint="no_built_in_default")
-class ConfigClientWithoutDefault(ConfigClientPolling):
-    def get(self):
-        return self.disk.get("release")
-
-
-@wrong_answer(hint="misses_release")
-class ConfigClientWaitsForever(ConfigClientPolling):
-    async def follow(self, connect):
-        with suppress(Error):
-            self.handle_entry(await (await connect()).get(KEY))
-        await asyncio.Event().wait()
-
-
-@wrong_answer(hint="misses_release")
-class ConfigClientReadsOnlyFirstRelease(ConfigClientPolling):
-    async def follow(self, connect):
-        while "at" not in self.disk:
-            with suppress(Error):
-                self.handle_entry(await (await connect()).get(KEY))
-            await asyncio.sleep(0.5)
-        await asyncio.Event().wait()
-
-
-@wrong_answer(hint="follow_exits")
-class ConfigClientNeverReconnects(ConfigClientPolling):
-    async def follow(self, connect):
-        kv = await connect()
-        while True:
-            self.handle_entry(await kv.get(KEY))
-            await asyncio.sleep(1)
-
-
-@wrong_answer(hint="follow_exits")
-class ConfigClientCrashesOnInvalidJson(ConfigClientPolling):
-    def handle_entry(self, entry):
-        release = json.loads(entry.value)
-        if not find_problems(release) and entry.revision >= self.disk.get("revision", 0):
-            self.disk.update(release=release, revision=entry.revision, at=self.clock())
-
-
-@wrong_answer(hint="accepts_invalid_release")
-class ConfigClientSkipsValidation(ConfigClientPolling):
-    def handle_entry(self, entry):
-        with suppress(ValueError):
-            release = json.loads(entry.value)
-            if entry.revision >= self.disk.get("revision", 0):
-                self.disk.update(release=release, revision=entry.revision, at=self.clock())
-
-
-@wrong_answer(hint="release_not_persisted")
-class ConfigClientInMemory(ConfigClientPolling):
-    def __init__(self, disk, clock):
-        super().__init__({}, clock)
-
-
-@wrong_answer(hint="applies_stale_release")
-class ConfigClientAcceptsStaleReads(ConfigClientPolling):
-    def handle_entry(self, entry):
-        self.disk["revision"] = 0
-        super().handle_entry(entry)
-
-
-@wrong_answer(hint="age_since_last_change")
-class ConfigClientResetsAgeOnlyOnChange(ConfigClientPolling):
-    def handle_entry(self, entry):
-        if entry.revision != self.disk.get("revision"):
-            super().handle_entry(entry)
-
-
-@wrong_answer(hint="age_reset_without_reply")
-class ConfigClientResetsAgeWithoutReply(ConfigClientPolling):
-    async def follow(self, connect):
-        while True:
-            with suppress(Error):
-                self.disk["at"] = self.clock()
-                self.handle_entry(await (await connect()).get(KEY))
-            await asyncio.sleep(1)
-
-
-@wrong_answer(hint="age_reset_on_restart")
-class ConfigClientResetsAgeOnRestart(ConfigClientPolling):
-    def __init__(self, disk, clock):
-        super().__init__(disk, clock)
-        self.disk["at"] = clock()
-
-
-@wrong_answer(hint="age_reset_by_stale_reply")
-class ConfigClientResetsAgeOnStaleReply(ConfigClientPolling):
-    def handle_entry(self, entry):
-        super().handle_entry(entry)
-        self.disk["at"] = self.clock()
-
-
-@wrong_answer(hint="applies_stale_release")
-class ConfigClientWatchesAndAcceptsStaleReads(ConfigClientWatchAndPoll):
-    def handle_entry(self, entry):
-        self.disk["newest"] = 0, self.get()
-        super().handle_entry(entry)

@@ -8,27 +8,28 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from kvcore.lab.checks import sandbox
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise, grade
-from kvcore.lab.checks.feedback import CheckResult, Verdict, VerdictStatus, not_yet, passed, unknown
+from kvcore.lab.checks.feedback import (
+    CheckResult,
+    Rejected,
+    Verdict,
+    VerdictStatus,
+    passed,
+    unknown,
+)
 from kvcourse.exercises.lesson16_fleet.a_publisher import (
-    publish_overlooks_own_write,
     publish_reads_after_rejection,
     publish_reads_before_attempt,
 )
 from kvcourse.exercises.lesson16_fleet.b_client import (
-    ConfigClientNeverReconnects,
     ConfigClientPolling,
-    ConfigClientSkipsValidation,
     ConfigClientWatchAndPoll,
-    ConfigClientWithoutDefault,
 )
 from kvcourse.exercises.lesson16_fleet.c_rollout import (
     rollout_control_loop,
-    rollout_skips_bake_time,
     rollout_stage_by_stage,
 )
-from kvcourse.exercises.lesson16_fleet.fleet import BUILT_IN
 from kvcourse.exercises.lesson16_fleet.game_day import DAYS, GameDayResult, run_game_day
 
 COMPONENT_EXERCISES = {"publish": "16a", "client": "16b", "rollout": "16c"}
@@ -56,9 +57,9 @@ COMPONENT_EXERCISES = {"publish": "16a", "client": "16b", "rollout": "16c"}
 def check(components: Any, seeds: Collection[int]) -> Verdict:
     """Run one game day per seed, and then each component's own check."""
     if not isinstance(components, Mapping) or components.keys() != COMPONENT_EXERCISES.keys():
-        return not_yet("components has the wrong keys", "publish, client and rollout")
+        raise Rejected("components has the wrong keys", "publish, client and rollout")
     if not isinstance(components["client"], type):
-        return not_yet("client is an instance", "the class itself, without parentheses")
+        raise Rejected("client is an instance", "the class itself, without parentheses")
     if not seeds:
         return unknown("no day was run", more='check("16d", components)')
     days = _run_days(components, seeds)
@@ -69,10 +70,9 @@ def check(components: Any, seeds: Collection[int]) -> Verdict:
     day = days[-1]
     if day.problem is not None:
         hint, observed, required = day.problem
-        return not_yet(
+        raise Rejected(
             observed,
             required,
-            seed=day.seed,
             hint=hint,
             trace=day.trace,
             diagram=day.draw,
@@ -85,7 +85,7 @@ def check(components: Any, seeds: Collection[int]) -> Verdict:
     failure = failures[0]
     if failure.verdict.status is not VerdictStatus.NOT_YET:
         return failure.verdict
-    return not_yet(
+    raise Rejected(
         f"{failure.names[0]} fails {failure.id}: {failure.verdict.observed}",
         f'check("{failure.id}", {failure.names[0]}) passes',
         hint="component_fails",
@@ -131,34 +131,4 @@ components_with_polling = solution(
         "client": ConfigClientPolling,
         "rollout": rollout_control_loop,
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-class DefaultWhenIsolated(ConfigClientWatchAndPoll):
-    """A client that reverts to the built-in release after 3 s without a reply."""
-
-    def get(self):
-        return super().get() if (self.age() or 0) < 3 else BUILT_IN
-
-
-components_no_release_at_first = wrong_answer(
-    components_with_watch | {"client": ConfigClientWithoutDefault}, hint="no_built_in_default"
-)
-components_reverts_when_isolated = wrong_answer(
-    components_with_watch | {"client": DefaultWhenIsolated}, hint="reverts_when_isolated"
-)
-components_skips_bake_time = wrong_answer(
-    components_with_watch | {"rollout": rollout_skips_bake_time}, hint="spreads_bad_release"
-)
-components_mishandles_lost_ack = wrong_answer(
-    components_with_watch | {"publish": publish_overlooks_own_write}, hint="abandons_trial"
-)
-components_one_connection = wrong_answer(
-    components_with_watch | {"client": ConfigClientNeverReconnects}, hint="never_catches_up"
-)
-components_skips_validation = wrong_answer(
-    components_with_watch | {"client": ConfigClientSkipsValidation}, hint="component_fails"
 )

@@ -12,9 +12,9 @@ from typing import Any
 from nats.js.api import StreamInfo
 
 from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 
 
 @exercise(
@@ -50,7 +50,7 @@ def check(replica_health: Any, _seeds: Iterable[int]) -> Verdict:
             f"{len(recorded)} nats-server replies, with healthy, killed and stopped replicas"
         )
     case = wrong[0]
-    return not_yet(
+    raise Rejected(
         f"{case}: replica_health returned {short_repr(actual[case])}",
         "(configured replicas, discard policy, healthy replicas)",
         hint=_diagnose(actual[case], expected[case], wrong),
@@ -112,89 +112,3 @@ def replica_health_with_nats_py(reply):
     peers = (info.cluster.replicas or []) if info.cluster else []
     counted = [peer for peer in peers if peer.current and not peer.offline]
     return info.config.num_replicas, info.config.discard, len(counted) + 1
-
-
-# Wrong answers, which test the check.
-
-
-def _parse_correctly(reply):
-    info = json.loads(reply)
-    followers = info.get("cluster", {}).get("replicas", [])
-    healthy = 1 + sum(peer["current"] and not peer.get("offline", False) for peer in followers)
-    return info["config"]["num_replicas"], info["config"]["discard"], healthy
-
-
-@wrong_answer(hint="assumes_replica_count")
-def replica_health_assumes_three_replicas(reply):
-    _, discard, healthy = _parse_correctly(reply)
-    return 3, discard, healthy
-
-
-@wrong_answer(hint="counts_listed_replicas")
-def replica_health_counts_listed_replicas(reply):
-    _, discard, healthy = _parse_correctly(reply)
-    return len(json.loads(reply).get("cluster", {}).get("replicas", [])), discard, healthy
-
-
-@wrong_answer(hint="counts_listed_replicas")
-def replica_health_counts_running_replicas(reply):
-    _, discard, healthy = _parse_correctly(reply)
-    return healthy, discard, healthy
-
-
-@wrong_answer(hint="assumes_discard_policy")
-def replica_health_assumes_discard_new(reply):
-    replicas, _, healthy = _parse_correctly(reply)
-    return replicas, "new", healthy
-
-
-@wrong_answer(hint="assumes_discard_policy")
-def replica_health_assumes_discard_old(reply):
-    replicas, _, healthy = _parse_correctly(reply)
-    return replicas, "old", healthy
-
-
-@wrong_answer(hint="counts_dead_replica")
-def replica_health_counts_dead_replicas(reply):
-    replicas, discard, _ = _parse_correctly(reply)
-    return replicas, discard, replicas
-
-
-def _count_with(reply, is_up):
-    info = json.loads(reply)
-    followers = info.get("cluster", {}).get("replicas", [])
-    return info["config"]["num_replicas"], info["config"]["discard"], 1 + sum(map(is_up, followers))
-
-
-@wrong_answer(hint="ignores_offline_flag")
-def replica_health_checks_only_current_flag(reply):
-    return _count_with(reply, lambda peer: peer["current"])
-
-
-@wrong_answer(hint="ignores_current_flag")
-def replica_health_checks_only_offline_flag(reply):
-    return _count_with(reply, lambda peer: not peer.get("offline"))
-
-
-@wrong_answer(hint="counts_dead_replica")
-def replica_health_checks_only_lag(reply):
-    return _count_with(reply, lambda peer: not peer.get("lag"))
-
-
-@wrong_answer(hint="omits_leader")
-def replica_health_omits_leader(reply):
-    replicas, discard, healthy = _parse_correctly(reply)
-    return replicas, discard, healthy - 1
-
-
-@wrong_answer(hint="error")
-def replica_health_requires_cluster_field(reply):
-    info = json.loads(reply)
-    followers = info["cluster"]["replicas"]
-    healthy = 1 + sum(peer["current"] and not peer.get("offline", False) for peer in followers)
-    return info["config"]["num_replicas"], info["config"]["discard"], healthy
-
-
-@wrong_answer(hint="wrong_return_type")
-def replica_health_returns_list(reply):
-    return list(_parse_correctly(reply))

@@ -1,6 +1,6 @@
 """Exercise 18b: name the cause of each difference between kvcore and nats-server."""
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.quiz import Question, questionnaire
 
 TIMERS, SYNC, READ, RANDOMNESS, NONE = "timers", "sync", "read path", "randomness", "no difference"
@@ -73,27 +73,4 @@ causes_by_the_table = solution(
         "a bucket has one replica by default": "no difference",
         "a full bucket rejects a new key": "no difference",
     }
-)
-
-
-# Wrong answers, which test the check.
-
-
-causes_all_is_timers = wrong_answer(
-    {line: "timers" if cause == "sync" else cause for line, cause in causes_by_the_table.items()},
-    hint="blames_timers_for_loss",
-)
-
-causes_kill_is_a_power_cut = wrong_answer(
-    causes_by_the_table | {"killing all servers loses no acked put": "sync"},
-    hint="treats_kill_as_power_loss",
-)
-
-causes_real_is_different = wrong_answer(
-    causes_by_the_table
-    | {
-        "a bucket has one replica by default": "randomness",
-        "a full bucket rejects a new key": "timers",
-    },
-    hint="misreads_comparison",
 )

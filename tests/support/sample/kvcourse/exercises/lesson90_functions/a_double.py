@@ -2,9 +2,9 @@
 
 from operator import mul
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import not_yet, passed, short_repr
+from kvcore.lab.checks.feedback import Rejected, passed, short_repr
 
 
 @exercise(
@@ -19,10 +19,9 @@ def check(double, seeds):
         got = double(seed)
         if got != 2 * seed:
             key = "squares" if got == seed * seed else "returns_none" if got is None else ""
-            return not_yet(
+            raise Rejected(
                 f"double({seed}) gave {short_repr(got)}",
                 f"{2 * seed}",
-                seed=seed,
                 hint=key,
                 trace=["step 1", "step 2"],
             )
@@ -43,18 +42,3 @@ def _twice(number):
 def double_multiply(number):
     doubled = _twice(number)
     return doubled  # noqa: RET504
-
-
-@wrong_answer(hint="squares")
-def double_square(number):
-    return number**2
-
-
-@wrong_answer(hint="returns_none")
-def double_nothing(number):
-    return None
-
-
-@wrong_answer(hint="")
-def double_negative(number):
-    return -number

@@ -1,8 +1,8 @@
 """90b: two functions, one answer. It has too few wrong answers."""
 
-from kvcore.lab.checks.answers import solution, wrong_answer
+from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import not_yet, passed
+from kvcore.lab.checks.feedback import Rejected, passed
 
 
 @exercise(
@@ -15,9 +15,7 @@ def check(learner, seeds):
     there, back = learner
     for seed in seeds:
         if back(there(seed)) != seed:
-            return not_yet(
-                "there and back ends elsewhere", f"{seed}", seed=seed, hint="not_inverse"
-            )
+            raise Rejected("there and back ends elsewhere", f"{seed}", hint="not_inverse")
     return passed()
 
 
@@ -39,8 +37,3 @@ def there_flip(number):
 @solution(part="back", approach="flip")
 def back_flip(number):
     return -number
-
-
-@wrong_answer(hint="not_inverse", part="back")
-def back_no_way_back(number):
-    return number

@@ -1,0 +1,162 @@
+"""Wrong answers to exercise 01a."""
+
+import asyncio
+
+from nats.js.errors import KeyNotFoundError, NoKeysError
+
+from tests.support.wrong_answers import wrong_answer
+
+
+@wrong_answer(hint="treats_empty_as_missing")
+async def get_text_decodes_none(kv, key):
+    try:
+        return (await kv.get(key)).value.decode("utf-8", errors="replace")
+    except KeyNotFoundError:
+        return None
+
+
+@wrong_answer(hint="treats_empty_as_missing")
+async def get_text_empty_is_none(kv, key):
+    try:
+        entry = await kv.get(key)
+    except KeyNotFoundError:
+        return None
+    return entry.value.decode("utf-8", errors="replace") if entry.value else None
+
+
+@wrong_answer(hint="value_not_decoded")
+async def get_text_returns_bytes(kv, key):
+    try:
+        return (await kv.get(key)).value or b""
+    except KeyNotFoundError:
+        return None
+
+
+@wrong_answer(hint="value_not_decoded")
+async def get_text_returns_repr(kv, key):
+    try:
+        return str((await kv.get(key)).value or b"")
+    except KeyNotFoundError:
+        return None
+
+
+@wrong_answer(hint="strips_newline")
+async def get_text_strips_whitespace(kv, key):
+    try:
+        entry = await kv.get(key)
+    except KeyNotFoundError:
+        return None
+    return (entry.value or b"").decode("utf-8", errors="replace").strip()
+
+
+@wrong_answer(hint="mishandles_missing_key")
+async def get_text_raises_when_missing(kv, key):
+    entry = await kv.get(key)
+    return (entry.value or b"").decode("utf-8", errors="replace")
+
+
+@wrong_answer(hint="mishandles_missing_key")
+async def get_text_missing_is_empty(kv, key):
+    try:
+        entry = await kv.get(key)
+    except KeyNotFoundError:
+        return ""
+    return (entry.value or b"").decode("utf-8", errors="replace")
+
+
+@wrong_answer(hint="error")
+async def get_text_wrong_attribute(kv, key):
+    try:
+        return (await kv.get(key)).data.decode("utf-8", errors="replace")
+    except KeyNotFoundError:
+        return None
+
+
+_cache = {}
+
+
+@wrong_answer(hint="ignores_delete")
+async def get_text_caches_deleted_value(kv, key):
+    try:
+        entry = await kv.get(key)
+        _cache[kv, key] = (entry.value or b"").decode("utf-8", errors="replace")
+    except KeyNotFoundError:
+        pass
+    return _cache.get((kv, key))
+
+
+@wrong_answer(hint="ignores_delete")
+async def get_text_from_history(kv, key):
+    try:
+        entries = await kv.history(key)
+    except NoKeysError:
+        return None
+    values = [entry.value for entry in entries if entry.operation is None]
+    return (values[-1] or b"").decode("utf-8", errors="replace") if values else None
+
+
+@wrong_answer(hint="lists_all_keys")
+async def get_text_lists_all_keys(kv, key):
+    if key not in await kv.keys():
+        return None
+    return ((await kv.get(key)).value or b"").decode("utf-8", errors="replace")
+
+
+@wrong_answer(hint="wrong_encoding")
+async def get_text_latin_1(kv, key):
+    try:
+        return ((await kv.get(key)).value or b"").decode("latin-1")
+    except KeyNotFoundError:
+        return None
+
+
+@wrong_answer(hint="mishandles_invalid_utf8")
+async def get_text_lone_surrogates(kv, key):
+    try:
+        return ((await kv.get(key)).value or b"").decode("utf-8", errors="surrogateescape")
+    except KeyNotFoundError:
+        return None
+
+
+@wrong_answer(hint="swallows_errors")
+async def get_text_treats_timeout_as_missing_key(kv, key):
+    try:
+        entry = await asyncio.wait_for(kv.get(key), 1)
+    except (KeyNotFoundError, TimeoutError):
+        return None
+    return (entry.value or b"").decode("utf-8", errors="replace")
+
+
+@wrong_answer(hint="mishandles_invalid_utf8")
+async def get_text_strict_decode(kv, key):
+    try:
+        entry = await kv.get(key)
+    except KeyNotFoundError:
+        return None
+    return (entry.value or b"").decode()
+
+
+@wrong_answer(hint="mishandles_invalid_utf8")
+async def get_text_drops_bytes(kv, key):
+    try:
+        entry = await kv.get(key)
+    except KeyNotFoundError:
+        return None
+    return (entry.value or b"").decode("utf-8", errors="ignore")
+
+
+@wrong_answer(hint="swallows_errors")
+async def get_text_swallows_nats_errors(kv, key):
+    import nats.errors
+
+    try:
+        entry = await kv.get(key)
+    except nats.errors.Error:
+        return None
+    return (entry.value or b"").decode("utf-8", errors="replace")
+
+
+@wrong_answer(hint="leaks_watcher")
+async def get_text_never_stops_watcher(kv, key):
+    entry = await (await kv.watch(key)).updates()
+    return None if entry is None or entry.operation else entry.value.decode(errors="replace")

@@ -1,0 +1,200 @@
+"""Wrong answers to exercise 03a."""
+
+import asyncio
+import contextlib
+
+from nats.js.errors import KeyWrongLastSequenceError
+
+from tests.support.wrong_answers import wrong_answer
+
+
+async def _read_counter(kv, key):
+    entry = await kv.get(key)
+    return int(entry.value), entry.revision
+
+
+async def _increment_once(kv, key):
+    number, revision = await _read_counter(kv, key)
+    await kv.update(key, b"%d" % (number + 1), last=revision)
+    return number + 1
+
+
+async def _retry(attempt, kv, key, tries=30, errors=(KeyWrongLastSequenceError,)):
+    for _ in range(tries - 1):
+        with contextlib.suppress(*errors):
+            return await attempt(kv, key)
+    return await attempt(kv, key)
+
+
+@wrong_answer(hint="unconditional_put")
+async def increment_with_unconditional_put(kv, key):
+    number, _ = await _read_counter(kv, key)
+    await kv.put(key, b"%d" % (number + 1))
+    return number + 1
+
+
+@wrong_answer(hint="unconditional_put")
+async def increment_falls_back_to_put(kv, key):
+    with contextlib.suppress(KeyWrongLastSequenceError):
+        return await _retry(_increment_once, kv, key, tries=25)
+    return await increment_with_unconditional_put(kv, key)
+
+
+@wrong_answer(hint="unconditional_put")
+async def increment_rereads_then_puts(kv, key):
+    while True:
+        number, revision = await _read_counter(kv, key)
+        if (await _read_counter(kv, key))[1] == revision:
+            await kv.put(key, b"%d" % (number + 1))
+            return number + 1
+
+
+@wrong_answer(hint="never_retries")
+async def increment_no_retry(kv, key):
+    return await _increment_once(kv, key)
+
+
+@wrong_answer(hint="gives_up_early")
+async def increment_three_tries(kv, key):
+    return await _retry(_increment_once, kv, key, tries=3)
+
+
+@wrong_answer(hint="retries_stale_revision")
+async def increment_retry_without_reading(kv, key):
+    number, revision = await _read_counter(kv, key)
+    while True:
+        try:
+            await kv.update(key, b"%d" % (number + 1), last=revision)
+        except KeyWrongLastSequenceError:
+            continue
+        return number + 1
+
+
+@wrong_answer(hint="reuses_stale_value")
+async def increment_retries_with_stale_value(kv, key):
+    number, revision = await _read_counter(kv, key)
+    for _ in range(30):
+        try:
+            await kv.update(key, b"%d" % (number + 1), last=revision)
+        except KeyWrongLastSequenceError as error:
+            revision = int(str(error).rpartition(" ")[2])
+        else:
+            return number + 1
+    return None
+
+
+@wrong_answer(hint="retries_forever")
+async def increment_retries_forever(kv, key):
+    while True:
+        with contextlib.suppress(KeyWrongLastSequenceError):
+            return await _increment_once(kv, key)
+        await asyncio.sleep(0.001)
+
+
+@wrong_answer(hint="ignores_rejection")
+async def increment_ignores_rejection(kv, key):
+    number, revision = await _read_counter(kv, key)
+    with contextlib.suppress(KeyWrongLastSequenceError):
+        await kv.update(key, b"%d" % (number + 1), last=revision)
+    return number + 1
+
+
+@wrong_answer(hint="ignores_rejection")
+async def increment_gives_up_silently(kv, key):
+    with contextlib.suppress(KeyWrongLastSequenceError):
+        return await _retry(_increment_once, kv, key)
+
+
+@wrong_answer(hint="wrong_exception_type")
+async def increment_raises_unbound_name(kv, key):
+    try:
+        return await _retry(_increment_once, kv, key)
+    except KeyWrongLastSequenceError as error:
+        error.add_note("gave up")
+    raise error  # noqa: F821 - Python unbinds the name at the end of the except block
+
+
+@wrong_answer(hint="wrong_exception_type")
+async def increment_raises_runtime_error(kv, key):
+    with contextlib.suppress(KeyWrongLastSequenceError):
+        return await _retry(_increment_once, kv, key)
+    raise RuntimeError("gave up")
+
+
+@wrong_answer(hint="writes_twice")
+async def increment_writes_twice(kv, key):
+    async def attempt(kv, key):
+        number, revision = await _read_counter(kv, key)
+        revision = await kv.update(key, b"%d" % (number + 1), last=revision)
+        await kv.update(key, b"%d" % (number + 1), last=revision)
+        return number + 1
+
+    return await _retry(attempt, kv, key)
+
+
+@wrong_answer(hint="omits_expected_revision")
+async def increment_update_without_last(kv, key):
+    for _ in range(30):
+        number, _ = await _read_counter(kv, key)
+        try:
+            await kv.update(key, b"%d" % (number + 1))
+        except KeyWrongLastSequenceError:
+            continue
+        return number + 1
+    return None
+
+
+_locks_by_loop = {}
+
+
+@wrong_answer(hint="uses_local_lock")
+async def increment_with_local_lock(kv, key):
+    async with _locks_by_loop.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
+        return await increment_with_unconditional_put(kv, key)
+
+
+@wrong_answer(hint="retries_after_timeout")
+async def increment_retries_any_error(kv, key):
+    return await _retry(_increment_once, kv, key, errors=(Exception,))
+
+
+@wrong_answer(hint="retries_after_timeout")
+async def increment_resends_then_retries(kv, key):
+    async def attempt(kv, key):
+        number, revision = await _read_counter(kv, key)
+        try:
+            await kv.update(key, b"%d" % (number + 1), last=revision)
+        except TimeoutError:
+            await kv.update(key, b"%d" % (number + 1), last=revision)
+        return number + 1
+
+    return await _retry(attempt, kv, key)
+
+
+@wrong_answer(hint="claims_rival_write")
+async def increment_trusts_matching_value(kv, key):
+    async def attempt(kv, key):
+        number, revision = await _read_counter(kv, key)
+        try:
+            await kv.update(key, b"%d" % (number + 1), last=revision)
+        except TimeoutError:
+            if (await _read_counter(kv, key))[0] != number + 1:
+                return await attempt(kv, key)
+        return number + 1
+
+    return await _retry(attempt, kv, key)
+
+
+@wrong_answer(hint="wrong_return_value")
+async def increment_returns_the_revision(kv, key):
+    async def attempt(kv, key):
+        number, revision = await _read_counter(kv, key)
+        return await kv.update(key, b"%d" % (number + 1), last=revision)
+
+    return await _retry(attempt, kv, key)
+
+
+@wrong_answer(hint="error")
+async def increment_adds_int_to_bytes(kv, key):
+    entry = await kv.get(key)
+    await kv.update(key, entry.value + 1, last=entry.revision)

@@ -1,0 +1,127 @@
+"""Wrong answers to exercise 06b."""
+
+import asyncio
+
+from nats.errors import TimeoutError as NoAnswerError
+from nats.js.errors import KeyWrongLastSequenceError, NoStreamResponseError
+
+from kvcourse.exercises.lesson06_partitions.b_idempotent_retry import (
+    store_once_read_after_rejection,
+)
+from kvcourse.exercises.lesson06_partitions.scenarios import (
+    entries_of,
+)
+from tests.support.wrong_answers import wrong_answer
+
+
+async def _retry_update(
+    kv, key, value, revision, *, errors=(NoAnswerError, NoStreamResponseError), delay=0.2
+):
+    while True:
+        try:
+            return await kv.update(key, value, last=revision)
+        except errors:
+            await asyncio.sleep(delay)
+
+
+async def _find_revision(kv, key, value):
+    entries = await entries_of(kv, key)
+    return next((entry.revision for entry in entries if entry.value == value), None)
+
+
+async def _back_off():
+    await asyncio.sleep(0.2)
+
+
+@wrong_answer(hint="unconditional_retry")
+async def store_once_blind_put(kv, key, value, revision):
+    while True:
+        try:
+            return await kv.put(key, value)
+        except (NoAnswerError, NoStreamResponseError):
+            await _back_off()
+
+
+@wrong_answer(hint="retries_on_new_revision")
+async def store_once_refreshes_revision(kv, key, value, revision):
+    while True:
+        try:
+            return await _retry_update(kv, key, value, revision)
+        except KeyWrongLastSequenceError:
+            revision = (await kv.get(key)).revision
+
+
+@wrong_answer(hint="treats_timeout_as_failure")
+async def store_once_treats_timeout_as_failure(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision, errors=NoStreamResponseError)
+    except (NoAnswerError, KeyWrongLastSequenceError):
+        return None
+
+
+@wrong_answer(hint="forgets_earlier_timeout")
+async def store_once_treats_no_responders_as_failure(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision, errors=NoAnswerError)
+    except (NoStreamResponseError, KeyWrongLastSequenceError):
+        return None
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def store_once_ignores_own_write(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="checks_only_newest")
+async def store_once_checks_only_latest_entry(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision, delay=3)
+    except KeyWrongLastSequenceError:
+        entry = (await entries_of(kv, key))[-1]
+        return entry.revision if entry.value == value else None
+
+
+@wrong_answer(hint="assumes_success")
+async def store_once_assumes_success_after_error(kv, key, value, revision):
+    try:
+        return await kv.update(key, value, last=revision)
+    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+        return revision + 1
+
+
+@wrong_answer(hint="wrong_return_value")
+async def store_once_returns_bool(kv, key, value, revision):
+    return bool(await store_once_read_after_rejection(kv, key, value, revision))
+
+
+@wrong_answer(hint="gives_up_early")
+async def store_once_gives_up_after_read(kv, key, value, revision):
+    try:
+        return await kv.update(key, value, last=revision)
+    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+        return await _find_revision(kv, key, value)
+
+
+@wrong_answer(hint="error_not_caught")
+async def store_once_propagates_errors(kv, key, value, revision):
+    return await kv.update(key, value, last=revision)
+
+
+@wrong_answer(hint="no_backoff")
+async def store_once_without_backoff(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision, delay=0)
+    except KeyWrongLastSequenceError:
+        return await _find_revision(kv, key, value)
+
+
+@wrong_answer(hint="never_returns")
+async def store_once_waits_forever(kv, key, value, revision):
+    try:
+        return await kv.update(key, value, last=revision)
+    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+        while value not in [entry.value for entry in await entries_of(kv, key)]:
+            await asyncio.sleep(1)

@@ -1,0 +1,166 @@
+"""Wrong answers to exercise 14a."""
+
+import asyncio
+import contextlib
+
+from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError
+
+from kvcourse.exercises.lesson14_leases.a_lock import acquire_create_and_delete
+from tests.support.wrong_answers import WrongAnswer, wrong_answer
+
+
+@wrong_answer(hint="overwrites_owner", part="acquire")
+async def acquire_overwrites_owner(kv, lock, owner):
+    return await kv.put(lock, owner.encode())
+
+
+@wrong_answer(hint="check_then_put", part="acquire")
+async def acquire_check_then_put(kv, lock, owner):
+    try:
+        await kv.get(lock)
+    except KeyNotFoundError:
+        return await kv.put(lock, owner.encode())
+    return None
+
+
+@wrong_answer(hint="releases_rival_lock", part="release")
+async def release_deletes_any_owner(kv, lock, token):
+    try:
+        await kv.get(lock)
+    except KeyNotFoundError:
+        return False
+    return await kv.delete(lock)
+
+
+@wrong_answer(hint="ignores_expiry", part="release")
+async def release_true_when_expired(kv, lock, token):
+    try:
+        entry = await kv.get(lock)
+    except KeyNotFoundError:
+        return True
+    return entry.revision == token and await kv.delete(lock, last=token)
+
+
+@wrong_answer(hint="check_then_delete", part="release")
+async def release_check_then_delete(kv, lock, token):
+    try:
+        entry = await kv.get(lock)
+    except KeyNotFoundError:
+        return False
+    return entry.revision == token and await kv.delete(lock)
+
+
+@wrong_answer(hint="check_then_delete", part="release")
+async def release_renews_then_purges(kv, lock, token):
+    try:
+        await kv.update(lock, b"releasing", last=token)
+    except KeyWrongLastSequenceError:
+        return False
+    return await kv.purge(lock)
+
+
+@wrong_answer(hint="wrong_key", part="acquire")
+async def acquire_uses_fixed_key(kv, lock, owner):
+    return await acquire_create_and_delete(kv, "lock", owner)
+
+
+@wrong_answer(hint="trusts_owner_name", part="acquire")
+async def acquire_recognizes_own_name(kv, lock, owner):
+    with contextlib.suppress(KeyNotFoundError):
+        entry = await kv.get(lock)
+        return entry.revision if entry.value == owner.encode() else None
+    return await acquire_create_and_delete(kv, lock, owner)
+
+
+@wrong_answer(hint="acquire_blocks", part="acquire")
+async def acquire_waits_for_the_lock(kv, lock, owner):
+    while True:
+        try:
+            return await kv.create(lock, owner.encode())
+        except KeyWrongLastSequenceError:
+            await asyncio.sleep(0.5)
+
+
+@wrong_answer(hint="free_lock_not_acquired", part="acquire")
+async def acquire_ignores_tombstone(kv, lock, owner):
+    try:
+        return await kv.update(lock, owner.encode(), last=0)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="release_keeps_lock", part="release")
+async def release_never_deletes(kv, lock, token):
+    try:
+        return (await kv.get(lock)).revision == token
+    except KeyNotFoundError:
+        return False
+
+
+@wrong_answer(hint="denies_valid_release", part="release")
+async def release_always_false(kv, lock, token):
+    with contextlib.suppress(APIError):
+        await kv.delete(lock, last=token)
+    return False
+
+
+async def _acquire_with_name_as_token(kv, lock, owner):
+    try:
+        await kv.create(lock, owner.encode())
+    except KeyWrongLastSequenceError:
+        return None
+    return owner
+
+
+async def release_name_then_delete(kv, lock, token):
+    if (await kv.get(lock)).value.decode() == token:
+        return await kv.delete(lock)
+    return False
+
+
+name_then_delete = WrongAnswer(
+    (_acquire_with_name_as_token, release_name_then_delete), hint="mishandles_missing_key"
+)
+
+
+async def release_compares_names(kv, lock, token):
+    try:
+        entry = await kv.get(lock)
+        return entry.value.decode() == token and await kv.delete(lock, last=entry.revision)
+    except APIError:
+        return False
+
+
+compares_names = WrongAnswer(
+    (_acquire_with_name_as_token, release_compares_names), hint="token_not_unique"
+)
+
+
+@wrong_answer(hint="rejection_not_caught", part="release")
+async def release_catches_wrong_exception(kv, lock, token):
+    try:
+        return await kv.delete(lock, last=token)
+    except KeyWrongLastSequenceError:
+        return False
+
+
+@wrong_answer(hint="rejection_not_caught", part="acquire")
+async def acquire_check_then_create(kv, lock, owner):
+    try:
+        await kv.get(lock)
+    except KeyNotFoundError:
+        return await kv.create(lock, owner.encode())
+    return None
+
+
+@wrong_answer(hint="error", part="acquire")
+async def acquire_forgot_to_encode(kv, lock, owner):
+    return await kv.create(lock, owner)
+
+
+@wrong_answer(hint="expires_during_acquire", part="acquire")
+async def acquire_catches_only_rejection(kv, lock, owner):
+    try:
+        return await kv.create(lock, owner.encode())
+    except KeyWrongLastSequenceError:
+        return None

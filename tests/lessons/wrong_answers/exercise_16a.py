@@ -1,0 +1,141 @@
+"""Wrong answers to exercise 16a."""
+
+import asyncio
+import json
+
+from nats.errors import Error
+from nats.js.errors import KeyWrongLastSequenceError
+
+from kvcourse.exercises.lesson06_partitions.scenarios import entries_of
+from kvcourse.exercises.lesson16_fleet.fleet import (
+    KEY,
+    find_problems,
+)
+from tests.support.wrong_answers import wrong_answer
+
+
+async def _retry_update(kv, value, revision):
+    while True:
+        try:
+            return await kv.update(KEY, value, last=revision)
+        except KeyWrongLastSequenceError:
+            raise
+        except Error:
+            await asyncio.sleep(0.2)
+
+
+def _validate_and_encode(release):
+    if errors := find_problems(release):
+        raise ValueError("; ".join(errors))
+    return json.dumps(release).encode()
+
+
+@wrong_answer(hint="overwrites_rival")
+async def publish_unconditionally(kv, release, revision):
+    value = _validate_and_encode(release)
+    while True:
+        try:
+            return await kv.put(KEY, value)
+        except Error:
+            await asyncio.sleep(0.2)
+
+
+@wrong_answer(hint="publishes_invalid_release")
+async def publish_without_validation(kv, release, revision):
+    try:
+        return await kv.update(KEY, json.dumps(release).encode(), last=revision)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="publishes_invalid_release")
+async def publish_validates_too_late(kv, release, revision):
+    stored = await kv.update(KEY, json.dumps(release).encode(), last=revision)
+    _validate_and_encode(release)
+    return stored
+
+
+@wrong_answer(hint="hides_validation_error")
+async def publish_returns_none(kv, release, revision):
+    return (
+        None
+        if find_problems(release)
+        else await kv.update(KEY, _validate_and_encode(release), last=revision)
+    )
+
+
+@wrong_answer(hint="splits_release_across_keys")
+async def publish_one_key_per_field(kv, release, revision):
+    _validate_and_encode(release)
+    for name, value in release.items():
+        revision = await kv.put(name, json.dumps(value).encode())
+    return revision
+
+
+@wrong_answer(hint="unconditional_retry")
+async def publish_again_with_put(kv, release, revision):
+    try:
+        return await publish_propagates_timeout(kv, release, revision)
+    except Error:
+        return await kv.put(KEY, _validate_and_encode(release))
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def publish_treats_timeout_as_failure(kv, release, revision):
+    try:
+        return await kv.update(KEY, _validate_and_encode(release), last=revision)
+    except Error:
+        return None
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def publish_overlooks_own_write(kv, release, revision):
+    try:
+        return await _retry_update(kv, _validate_and_encode(release), revision)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="checks_only_newest")
+async def publish_checks_only_latest_entry(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await _retry_update(kv, value, revision)
+    except KeyWrongLastSequenceError:
+        newest = (await entries_of(kv, KEY))[-1]
+        return newest.revision if newest.value == value else None
+
+
+@wrong_answer(hint="error_not_caught")
+async def publish_propagates_timeout(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await kv.update(KEY, value, last=revision)
+    except KeyWrongLastSequenceError:
+        return None
+
+
+@wrong_answer(hint="wrong_return_value")
+async def publish_returns_true(kv, release, revision):
+    return await kv.update(KEY, _validate_and_encode(release), last=revision) > revision
+
+
+@wrong_answer(hint="matches_earlier_release")
+async def publish_matches_earlier_release(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await _retry_update(kv, value, revision)
+    except KeyWrongLastSequenceError:
+        equal = [entry for entry in await entries_of(kv, KEY) if entry.value == value]
+        return equal[0].revision if equal else None
+
+
+@wrong_answer(hint="gives_up_early")
+async def publish_without_retry(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await kv.update(KEY, value, last=revision)
+    except Error:
+        for entry in await entries_of(kv, KEY):
+            if entry.revision > revision:
+                return entry.revision if entry.value == value else None

@@ -1,0 +1,129 @@
+"""Wrong answers to exercise 16c."""
+
+import asyncio
+import json
+
+from kvcourse.exercises.lesson16_fleet.c_rollout import _wait_until_healthy
+from kvcourse.exercises.lesson16_fleet.fleet import (
+    KEY,
+    services_in_stage,
+)
+from tests.support.wrong_answers import wrong_answer
+
+
+async def _run_stages(  # a correct rollout whose steps can be disabled
+    kv,
+    publish,
+    health,
+    config,
+    by,
+    *,
+    shares=(5, 50, 100),
+    is_healthy=_wait_until_healthy,
+    checks_busy=True,
+    rolls_back=True,
+):
+    entry = await kv.get(KEY)
+    old, revision = json.loads(entry.value) | {"by": by}, entry.revision
+    if old["next"] and checks_busy:
+        return "busy"
+    old |= {"next": None, "share": 0}
+    for share in shares:
+        revision = await publish(kv, old | {"next": config, "share": share}, revision)
+        if revision is None:
+            return "busy"
+        if not await is_healthy(health, config["version"], services_in_stage(share)):
+            return "rolled back" if not rolls_back or await publish(kv, old, revision) else "busy"
+    return "done" if await publish(kv, old | {"stable": config}, revision) else "busy"
+
+
+@wrong_answer(hint="skips_canary")
+async def rollout_to_all_at_once(kv, publish, health, config, by):
+    entry = await kv.get(KEY)
+    old = json.loads(entry.value) | {"by": by}
+    new = await publish(kv, old | {"stable": config}, entry.revision)
+    if not new or await _wait_until_healthy(health, config["version"], services_in_stage(100)):
+        return "done" if new else "busy"
+    return "rolled back" if await publish(kv, old, new) else "busy"
+
+
+@wrong_answer(hint="skips_canary")
+async def rollout_skips_canary(*args):
+    return await _run_stages(*args, shares=(50, 100))
+
+
+@wrong_answer(hint="advances_too_early")
+async def rollout_skips_bake_time(*args):
+    async def is_healthy(health, version, names):
+        await asyncio.sleep(0.5)
+        return all(name in health() and health()[name][1] != "unhealthy" for name in names)
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="treats_silence_as_healthy")
+async def rollout_ignores_silent_services(*args):
+    async def is_healthy(health, version, names):
+        reachable = [name for name in names if name in health()]
+        return await _wait_until_healthy(health, version, reachable)
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="treats_silence_as_healthy")
+async def rollout_looks_once_for_failures(*args):
+    async def is_healthy(health, version, names):
+        await asyncio.sleep(4)
+        return all(state != "unhealthy" for _, state in health().values())
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="no_rollback")
+async def rollout_without_rollback(*args):
+    return await _run_stages(*args, rolls_back=False)
+
+
+@wrong_answer(hint="trial_never_promoted")
+async def rollout_never_promotes(kv, publish, health, config, by):
+    async def publish_without_promoting(kv, published, revision):
+        is_last = published["stable"] == config
+        return revision if is_last else await publish(kv, published, revision)
+
+    return await _run_stages(kv, publish_without_promoting, health, config, by)
+
+
+@wrong_answer(hint="erases_history")
+async def rollout_purges_history_on_rollback(kv, publish, health, config, by):
+    before = (await kv.get(KEY)).value
+    result = await _run_stages(kv, publish, health, config, by)
+    if result == "rolled back":
+        await kv.purge(KEY)
+        await kv.put(KEY, before)
+    return result
+
+
+@wrong_answer(hint="ignores_concurrent_rollout")
+async def rollout_skips_busy_check(*args):
+    return await _run_stages(*args, checks_busy=False)
+
+
+@wrong_answer(hint="wrong_return_value")
+async def rollout_returns_bool(*args):
+    return await _run_stages(*args) == "done"
+
+
+@wrong_answer(hint="ignores_final_rejection")
+async def rollout_ignores_final_rejection(kv, publish, health, config, by):
+    result = await _run_stages(kv, publish, health, config, by)
+    newest = json.loads((await kv.get(KEY)).value)
+    return "done" if result == "busy" and newest["by"] != by and newest["next"] is None else result
+
+
+@wrong_answer(hint="rolls_back_late")
+async def rollout_waits_out_failures(*args):
+    async def is_healthy(health, version, names):
+        await asyncio.sleep(10)
+        return all(health().get(name) == (version, "healthy") for name in names)
+
+    return await _run_stages(*args, is_healthy=is_healthy)

@@ -1,0 +1,182 @@
+"""Wrong answers to exercise x1a."""
+
+import asyncio
+import hashlib
+import itertools
+import json
+import uuid
+
+from nats.js.errors import KeyWrongLastSequenceError
+
+from tests.support.wrong_answers import wrong_answer
+
+
+async def _put_parts(kv, version, html, css):
+    await kv.put(f"html.{version}", html)
+    await kv.put(f"css.{version}", css)
+
+
+async def _switch_pointer(kv, version, revision):
+    try:
+        await kv.update("current", version.encode(), last=revision)
+    except KeyWrongLastSequenceError:
+        return False
+    return True
+
+
+@wrong_answer(hint="single_value", part="save_page")
+async def save_both_in_the_pointer(kv, html, css, revision):
+    return await _switch_pointer(kv, json.dumps([html.decode(), css.decode()]), revision)
+
+
+@wrong_answer(hint="overwrites_in_place", part="save_page")
+async def save_in_place(kv, html, css, revision):
+    await _put_parts(kv, "live", html, css)
+    return await _switch_pointer(kv, "live", revision)
+
+
+@wrong_answer(hint="overwrites_in_place", part="save_page")
+async def save_named_after_html_only(kv, html, css, revision):
+    version = hashlib.sha256(html).hexdigest()
+    await _put_parts(kv, version, html, css)
+    return await _switch_pointer(kv, version, revision)
+
+
+@wrong_answer(hint="pointer_first", part="save_page")
+async def save_pointer_first(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    if not await _switch_pointer(kv, version, revision):
+        return False
+    await _put_parts(kv, version, html, css)
+    return True
+
+
+@wrong_answer(hint="pointer_first", part="save_page")
+async def save_sends_pointer_with_parts(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    is_saved, *_ = await asyncio.gather(
+        _switch_pointer(kv, version, revision),
+        kv.put(f"html.{version}", html),
+        kv.put(f"css.{version}", css),
+    )
+    return is_saved
+
+
+@wrong_answer(hint="unconditional_pointer", part="save_page")
+async def save_puts_pointer(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    await kv.put("current", version.encode())
+    return True
+
+
+@wrong_answer(hint="unconditional_pointer", part="save_page")
+async def save_checks_then_puts_pointer(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    if revision and (await kv.get("current")).revision != revision:
+        return False
+    await kv.put("current", version.encode())
+    return True
+
+
+@wrong_answer(hint="part_names_collide", part="save_page")
+async def save_named_after_revision(kv, html, css, revision):
+    await _put_parts(kv, revision + 1, html, css)
+    return await _switch_pointer(kv, str(revision + 1), revision)
+
+
+@wrong_answer(hint="blocked_by_crashed_save", part="save_page")
+async def save_creates_parts_named_after_revision(kv, html, css, revision):
+    try:
+        await kv.create(f"html.{revision}", html)
+        await kv.create(f"css.{revision}", css)
+    except KeyWrongLastSequenceError:
+        return False
+    return await _switch_pointer(kv, str(revision), revision)
+
+
+@wrong_answer(hint="deletes_old_parts", part="save_page")
+async def save_then_delete_old_html(kv, html, css, revision):
+    old_version = (await kv.get("current")).value.decode() if revision else ""
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    is_saved = await _switch_pointer(kv, version, revision)
+    if is_saved and old_version:
+        await kv.delete(f"html.{old_version}")
+    return is_saved
+
+
+@wrong_answer(hint="deletes_shared_part", part="save_page")
+async def save_deletes_rejected_hash(kv, html, css, revision):
+    version = hashlib.sha256(html + css).hexdigest()
+    await _put_parts(kv, version, html, css)
+    is_saved = await _switch_pointer(kv, version, revision)
+    if not is_saved:
+        await kv.delete(f"html.{version}")
+    return is_saved
+
+
+_versions = itertools.count(1)
+
+
+@wrong_answer(hint="local_counter", part="save_page")
+async def save_named_after_counter(kv, html, css, revision):
+    version = str(next(_versions))
+    await _put_parts(kv, version, html, css)
+    return await _switch_pointer(kv, version, revision)
+
+
+@wrong_answer(hint="mishandles_rejection", part="save_page")
+async def save_always_true(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    await _switch_pointer(kv, version, revision)
+    return True
+
+
+@wrong_answer(hint="mishandles_rejection", part="save_page")
+async def save_raises_rejection(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    await kv.update("current", version.encode(), last=revision)
+    return True
+
+
+@wrong_answer(hint="never_finishes", part="save_page")
+async def save_retries_forever(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    while not await _switch_pointer(kv, version, revision):
+        pass
+    return True
+
+
+@wrong_answer(hint="rejects_valid_save", part="save_page")
+async def save_omits_revision(kv, html, css, revision):
+    version = uuid.uuid4().hex
+    await _put_parts(kv, version, html, css)
+    return await _switch_pointer(kv, version, None)
+
+
+@wrong_answer(hint="rereads_pointer", part="load_page")
+async def load_reads_pointer_per_part(kv):
+    parts = []
+    for name in ("html", "css"):
+        pointer = await kv.get("current")
+        parts.append((await kv.get(f"{name}.{pointer.value.decode()}")).value)
+    return *parts, pointer.revision
+
+
+@wrong_answer(hint="rereads_pointer", part="load_page")
+async def load_rereads_revision(kv):
+    version = (await kv.get("current")).value.decode()
+    html, css = await kv.get(f"html.{version}"), await kv.get(f"css.{version}")
+    return html.value, css.value, (await kv.get("current")).revision
+
+
+@wrong_answer(hint="wrong_load_result", part="load_page")
+async def load_returns_part_revision(kv):
+    version = (await kv.get("current")).value.decode()
+    html, css = await kv.get(f"html.{version}"), await kv.get(f"css.{version}")
+    return html.value, css.value, css.revision

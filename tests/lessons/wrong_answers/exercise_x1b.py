@@ -1,0 +1,67 @@
+"""Wrong answers to exercise x1b."""
+
+from nats.js.errors import KeyWrongLastSequenceError
+
+from tests.support.wrong_answers import wrong_answer
+
+
+@wrong_answer(hint="treats_timeout_as_failure")
+async def outcome_of_always_not_done(kv, key, my_value, revision):
+    return "not done"
+
+
+@wrong_answer(hint="needlessly_unknown")
+async def outcome_of_always_unknown(kv, key, my_value, revision):
+    return "unknown"
+
+
+@wrong_answer(hint="checks_only_newest")
+async def outcome_of_checks_only_latest_value(kv, key, my_value, revision):
+    return "done" if (await kv.get(key)).value == my_value else "not done"
+
+
+@wrong_answer(hint="overlooks_delayed_request")
+async def outcome_of_overlooks_delayed_request(kv, key, my_value, revision):
+    entries = await kv.history(key)
+    return "done" if my_value in [entry.value for entry in entries] else "not done"
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def outcome_of_trusts_first_retained_entry(kv, key, my_value, revision):
+    later_entries = [entry for entry in await kv.history(key) if entry.revision > revision]
+    if not later_entries:
+        return "unknown"
+    return "done" if later_entries[0].value == my_value else "not done"
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def outcome_of_resends_update(kv, key, my_value, revision):
+    try:
+        await kv.update(key, my_value, last=revision)
+    except KeyWrongLastSequenceError:
+        return "not done"
+    return "done"
+
+
+@wrong_answer(hint="writes_twice")
+async def outcome_of_rewrites_at_latest_revision(kv, key, my_value, revision):
+    entry = await kv.get(key)
+    await kv.update(key, my_value, last=entry.revision)
+    return "done"
+
+
+@wrong_answer(hint="claims_rival_write")
+async def outcome_of_treats_any_write_as_own(kv, key, my_value, revision):
+    return "done" if (await kv.get(key)).revision > revision else "unknown"
+
+
+@wrong_answer(hint="overwrites_rival")
+async def outcome_of_overwrites_other_write(kv, key, my_value, revision):
+    if (await kv.get(key)).value != my_value:
+        await kv.put(key, my_value)
+    return "done"
+
+
+@wrong_answer(hint="wrong_return_value")
+async def outcome_of_returns_bool(kv, key, my_value, revision):
+    return (await kv.get(key)).value == my_value
