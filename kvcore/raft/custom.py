@@ -272,11 +272,17 @@ class CustomRaft(Raft):
             raise NotLeader
         with custom_code(NotLeader):
             index = from_numpy(self._consensus.propose(data))
-        if not isinstance(index, int) or index <= self._member.state.log.last_index:
+        if not isinstance(index, int) or not self._may_be_new(index):
             text = f"propose() returned {index!r}, not the index of the new entry"
             raise CustomCodeError(f"{text}; a non-leader must raise NotLeader(leader)")
         self._proposed = index
         return index
+
+    def _may_be_new(self, index: int) -> bool:
+        # `Output` can't report a truncation without new entries, so this log may still end with
+        # uncommitted entries of earlier terms that the custom class has dropped.
+        state = self._member.state
+        return index > state.commit and state.log.term(index) != state.hard.term
 
     def read(self, context: int) -> None:
         """Request a linearizable read, to be served once a new no-op entry is applied."""

@@ -72,6 +72,7 @@ def test_undeclared_hint_key_raises():
             kind="config",
             names=("config",),
             hints=("One.", "Two.", "Three."),
+            required="a number",
             questions={"a": Question(1, wrong={2: "undeclared"})},
         )
 

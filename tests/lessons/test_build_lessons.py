@@ -187,6 +187,19 @@ def test_exception_fails_only_the_schedules_that_raise_it():
 
 
 @pytest.mark.slow
+def test_accepts_a_follower_that_truncates_before_it_rejects():
+    class TruncatesOnMismatch(load_reference_raft()):
+        def on_append(self, message, now):
+            previous = self.log[message.previous_index - 1 : message.previous_index]
+            if message.term == self.term and previous and previous[0].term != message.previous_term:
+                del self.log[message.previous_index - 1 :]
+            super().on_append(message, now)
+
+    result = grade("b5a", (TruncatesOnMismatch,), timeout_factor=20)
+    assert result, result.text
+
+
+@pytest.mark.slow
 def test_trace_of_failing_walk_ends_with_code_that_replays_it():
     raft = exercise_b5a.RaftCandidateVotesForRival
     verdict = grade("b5a", (raft,), timeout_factor=20).verdict

@@ -8,6 +8,7 @@
             "max_age": Question(0, wrong={None: "confuses_none_with_zero"}),
         },
         wrong={"assumes_replication": "How many replicas?", "confuses_none_with_zero": "…"},
+        required="whether the claim holds on nats-server",
         takeaway="Each is backed by a command you ran.",
     )
 
@@ -17,6 +18,8 @@ ignoring case and surrounding whitespace.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
 
 from kvcore.lab.checks.exercise import Exercise, ExerciseKind
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
@@ -57,12 +60,18 @@ def questionnaire(
     hints: tuple[str, str, str],
     questions: Mapping[str, Question],
     wrong: Mapping[str, str] | None = None,
+    required: str = "",
     takeaway: str = "",
     compare: str = "",
 ) -> Exercise:
-    """Build an exercise whose answer is a dict with one key per question."""
+    """Build an exercise whose answer is a dict with one key per question.
+
+    `required` says what is asked for, in place of each question's own `required`.
+    """
     hint_texts = wrong or {}
+    questions = {key: replace(q, required=q.required or required) for key, q in questions.items()}
     for question in questions.values():
+        assert question.required, f"{exercise_id}: say what is `required`"
         for key in (*question.wrong.values(), *([question.hint] if question.hint else [])):
             assert key in hint_texts, f"{exercise_id}: no hint {key!r}"
 
@@ -104,9 +113,11 @@ def grade_quiz(
                 required += ", without quotes"
             raise Rejected(f"{key}: {short_repr(value)}", required, score=score)
         if not question.is_right(value):
-            required = question.required or "another answer for this item; see the hint"
             raise Rejected(
-                f"{key}: {short_repr(value)}", required, hint=question.hint_for(value), score=score
+                f"{key}: {short_repr(value)}",
+                question.required,
+                hint=question.hint_for(value),
+                score=score,
             )
     right = f"{len(questions)} of {len(questions)}"
     return passed(f"{right}. {takeaway}" if takeaway else right)

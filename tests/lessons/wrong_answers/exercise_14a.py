@@ -164,3 +164,12 @@ async def acquire_catches_only_rejection(kv, lock, owner):
         return await kv.create(lock, owner.encode())
     except KeyWrongLastSequenceError:
         return None
+
+
+@wrong_answer(hint="returns_rival_token", part="acquire")
+async def acquire_reads_token_afterward(kv, lock, owner):
+    try:
+        await kv.create(lock, owner.encode())
+        return (await kv.get(lock)).revision
+    except (KeyWrongLastSequenceError, KeyNotFoundError):
+        return None

@@ -256,3 +256,15 @@ async def elect_uses_clock_as_token(kv, name, job):
 @wrong_answer(hint="token_not_monotonic", part="run_elector")
 async def elect_uses_name_as_token(kv, name, job):
     await _elect(kv, job, token=lambda revision: name)
+
+
+@wrong_answer(hint="releases_before_stop", part="run_elector")
+async def elect_deletes_before_stopping(kv, name, job):
+    async def renew_or_release(kv, revision):
+        try:
+            return await _renew(kv, revision)
+        except nats.errors.Error:
+            await kv.delete("leader", last=revision)
+            raise
+
+    await _elect(kv, job, renew=renew_or_release)

@@ -49,7 +49,7 @@ async def replace_wipes_after_timeout(cluster, old, bucket):
     new = await cluster.add_server()
     await cluster.remove_server(old)
     with suppress(TimeoutError):
-        await asyncio.wait_for(_wait_until_current(cluster, bucket, new), 60)
+        await asyncio.wait_for(_wait_until_current(cluster, bucket, new), 600)
     await cluster.replace_disk(old)
 
 
@@ -107,3 +107,8 @@ async def replace_never_wipes(cluster, old, bucket):
     new = await cluster.add_server()
     await cluster.remove_server(old)
     await _wait_until_current(cluster, bucket, new)
+
+
+@wrong_answer(hint="gives_up")
+async def replace_raises_after_five_minutes(cluster, old, bucket):
+    await asyncio.wait_for(replace_when_new_is_current(cluster, old, bucket), 300)

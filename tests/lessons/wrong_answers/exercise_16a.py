@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import suppress
 
 from nats.errors import Error
 from nats.js.errors import KeyWrongLastSequenceError
@@ -139,3 +140,15 @@ async def publish_without_retry(kv, release, revision):
         for entry in await entries_of(kv, KEY):
             if entry.revision > revision:
                 return entry.revision if entry.value == value else None
+
+
+@wrong_answer(hint="parses_rival_value")
+async def publish_parses_next_entry(kv, release, revision):
+    if errors := find_problems(release):
+        raise ValueError(errors)
+    while True:
+        for entry in await entries_of(kv, KEY):
+            if entry.revision > revision:
+                return entry.revision if json.loads(entry.value) == release else None
+        with suppress(Error):
+            await kv.update(KEY, json.dumps(release).encode(), last=revision)

@@ -113,3 +113,11 @@ class ConfigClientWatchesAndAcceptsStaleReads(ConfigClientWatchAndPoll):
     def handle_entry(self, entry):
         self.disk["newest"] = 0, self.get()
         super().handle_entry(entry)
+
+
+@wrong_answer(hint="follow_exits")
+class ConfigClientCatchesOnlyJsonErrors(ConfigClientPolling):
+    def handle_entry(self, entry):
+        with suppress(json.JSONDecodeError):
+            json.loads(entry.value or b"")
+        super().handle_entry(entry)

@@ -127,3 +127,15 @@ async def rollout_waits_out_failures(*args):
         return all(health().get(name) == (version, "healthy") for name in names)
 
     return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="ignores_earlier_stage")
+async def rollout_watches_only_new_services(kv, publish, health, config, by):
+    passed = set()
+
+    async def is_healthy(health, version, names):
+        added = set(names) - passed
+        passed.update(names)
+        return await _wait_until_healthy(health, version, added)
+
+    return await _run_stages(kv, publish, health, config, by, is_healthy=is_healthy)

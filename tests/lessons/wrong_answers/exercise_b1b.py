@@ -123,3 +123,20 @@ class StoreReturnsWrongRevision(StoreLogAndAnIndex):
     def put(self, key, value, expected):
         super().put(key, value, expected)
         return self.revisions[key] - len(self.revisions)
+
+
+@wrong_answer(hint="breaks_plain_put")
+class StoreSkipsRevisionsByHash:
+    def __init__(self):
+        self.revision, self.entries = 0, {}
+
+    def put(self, key, value, expected):
+        last = self.entries.get(key, (0, None))[0]
+        if expected not in (None, last):
+            raise WrongRevision(last)
+        self.revision += 1 + hash(key) % 3
+        self.entries[key] = self.revision, value
+        return self.revision
+
+    def get(self, key):
+        return self.entries.get(key)

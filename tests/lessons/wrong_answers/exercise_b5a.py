@@ -559,3 +559,14 @@ class RaftBacktracksWithoutBound(_Base):
         super().on_append_reply(reply)
         if not reply.is_success and reply.term == self.term:
             self.previous_index[reply.sender] = reply.index
+
+
+@wrong_answer(hint="error")
+class RaftTrustsRejectionIndex(_Base):
+    """Rejects with its log's length, and resumes there even if that is beyond the leader's log."""
+
+    def on_append(self, message, now):
+        if message.term < self.term:
+            self.send_reply(message, is_success=False, index=len(self.log))
+        else:
+            super().on_append(message, now)

@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import itertools
 import json
+import random
 import uuid
 
 from nats.js.errors import KeyWrongLastSequenceError
@@ -117,12 +118,17 @@ async def save_deletes_rejected_hash(kv, html, css, revision):
     return is_saved
 
 
+_DIGITS = random.Random(1)
 _versions = itertools.count(1)
+
+
+def _next_version():
+    return str(next(_versions))
 
 
 @wrong_answer(hint="local_counter", part="save_page")
 async def save_named_after_counter(kv, html, css, revision):
-    version = str(next(_versions))
+    version = _next_version()
     await _put_parts(kv, version, html, css)
     return await _switch_pointer(kv, version, revision)
 
@@ -180,3 +186,10 @@ async def load_returns_part_revision(kv):
     version = (await kv.get("current")).value.decode()
     html, css = await kv.get(f"html.{version}"), await kv.get(f"css.{version}")
     return html.value, css.value, css.revision
+
+
+@wrong_answer(hint="part_names_collide", part="save_page")
+async def save_named_after_four_digits(kv, html, css, revision):
+    version = str(_DIGITS.randrange(10_000))
+    await _put_parts(kv, version, html, css)
+    return await _switch_pointer(kv, version, revision)

@@ -1,8 +1,10 @@
 """Exercise b1a: a store with unconditional put and get."""
 
+import builtins
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from inspect import iscoroutinefunction
 from random import Random
 from typing import Any
@@ -36,7 +38,7 @@ PLAIN_STEPS = 8  # the first steps use no empty values or deletes
         "get_returns_no_pair": "get must return the tuple (revision, value). Clients need the revision for compare-and-set.",
         "returns_oldest_value": "This key was put twice, and get returned the older value. Which one do you keep?",
         "mishandles_missing_key": "This key was never written. That is not an error: return None.",
-        "nondeterministic_revision": "The same puts got different revisions in a second instance, so replicas would diverge. What does your code depend on besides the calls?",
+        "nondeterministic_revision": "The same puts got different revisions in a second instance, so replicas would diverge. What does your code depend on besides the calls: a clock, random numbers, or `hash`, which differs between processes?",
         "drops_empty_value": "An empty value and a tombstone (None) are both writes with a revision. How does your code treat them?",
         "reuses_revision": "This revision already belonged to a removed value. A client could mistake the new value for the old one.",
         "revision_not_increasing": "Revisions must increase with every put, across all keys. What does your number count?",
@@ -49,11 +51,13 @@ def check(store: Callable[[], Any], seeds: Iterable[int]) -> Verdict:
     if any(map(iscoroutinefunction, methods)):
         raise Rejected("put or get is `async def`", "plain functions", hint="async_method")
     for seed in seeds:
-        _compare_with_model(store, Random(f"b1a/{seed}"))
+        compare_with_model(store, seed)
     return passed(f"{STEPS} puts and gets on each of 8 buckets")
 
 
-def _compare_with_model(factory: Callable[[], Any], rng: Random) -> None:
+def compare_with_model(factory: Callable[[], Any], seed: int) -> None:
+    """Check unconditional puts and gets, and that a second store assigns the same revisions."""
+    rng = Random(f"b1a/{seed}")
     instance, twin, lines = factory(), factory(), ["store = Store()"]
     last: dict[str, tuple[int, bytes | None]] = {}
     keys, highest, counts = ["a", "b", "c"], 0, Counter[str]()
@@ -73,7 +77,8 @@ def _compare_with_model(factory: Callable[[], Any], rng: Random) -> None:
         actual = from_numpy(instance.put(key, value, None))
         if not step:
             _wait_for_clock_tick()
-        twin_revision = twin.put(key, value, None)
+        with _salt_hashes(seed):
+            twin_revision = twin.put(key, value, None)
         lines.append(f"store.put({key!r}, {value!r}, None)  → {short_repr(actual)}")
         call = f"put({key!r}, {value!r}) returned {short_repr(actual)}"
         if type(actual) is not int:
@@ -86,7 +91,7 @@ def _compare_with_model(factory: Callable[[], Any], rng: Random) -> None:
             )
             raise fail(
                 f"{call}, and {short_repr(twin_revision)} in a second store",
-                "the same in both",
+                "the same revision in both stores",
                 hint,
             )
         if actual < 1:
@@ -108,6 +113,17 @@ def _compare_with_model(factory: Callable[[], Any], rng: Random) -> None:
                     short_repr(last.get(read_key)),
                     _diagnose_get(actual, last.get(read_key)),
                 )
+
+
+@contextmanager
+def _salt_hashes(salt: int) -> Iterator[None]:
+    """Make `hash` return other numbers, as it does for strings in another process."""
+    original = builtins.hash
+    builtins.hash = lambda value: original((salt, value))
+    try:
+        yield
+    finally:
+        builtins.hash = original
 
 
 def _wait_for_clock_tick() -> None:

@@ -11,6 +11,7 @@ from kvcore.jetstream.stream.custom import WrongRevision
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
+from kvcourse.exercises.build1_store import a_put_and_get
 from kvcourse.exercises.build1_store.a_put_and_get import defer_contents
 
 STEPS = 40
@@ -39,7 +40,7 @@ LARGE_REVISION = 300
         "accepts_larger_revision": "The expected revision must match exactly. It can be too high, for example after a restore from backup.",
         "delete_resets_revision": "A delete writes a tombstone with its own revision. The next writer must expect that revision, not 0.",
         "compares_by_identity": "`is` compares identity, and Python caches only small integers. Which operator compares values?",
-        "breaks_plain_put": "A valid put went wrong. Everything from step 1 must still work.",
+        "breaks_plain_put": "A valid put went wrong. Everything from step 1 must still work: run the check b1a again for a specific hint.",
     },
     compare="One keeps the latest entry of each key. The other keeps the whole log, with an index so that it never has to search.",
 )
@@ -48,6 +49,11 @@ def check(store: Callable[[], Any], seeds: Iterable[int]) -> Verdict:
     for seed in seeds:
         _compare_with_model(store(), store(), Random(f"b1b/{seed}"))
         _check_large_revision(store())
+        try:
+            a_put_and_get.compare_with_model(store, seed)
+        except Rejected as rejection:
+            rejection.hint = "breaks_plain_put"
+            raise
     return passed(f"{STEPS} puts on each of 8 buckets, with and without conditions")
 
 

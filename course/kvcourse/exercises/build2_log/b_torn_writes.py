@@ -242,7 +242,7 @@ def _check_group_commit(factory: Callable[..., Any]) -> None:
     if (count := machine.disk.syncs - before) > 1:
         raise Rejected(
             f"ten appends and one sync() made the disk sync {count} times",
-            "once",
+            "one fsync for all ten records",
             hint="fsync_per_append",
             trace=machine.lines,
         )

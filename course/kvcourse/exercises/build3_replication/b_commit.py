@@ -80,7 +80,12 @@ def _check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[R
                     if 2 * count == len(names)
                     else "commits_on_minority"
                 )
-                expect(not is_committed, f"{observed} committed", "not yet", hint)
+                expect(
+                    not is_committed,
+                    f"{observed} committed",
+                    "not committed until a majority has it",
+                    hint,
+                )
                 announced = group.state(follower).commit
                 observed = (
                     f"a has not committed entry {index}, and tells {follower} commit={announced}"
@@ -102,7 +107,7 @@ def _check_follower_commit(factory: Callable[..., Any], seed: int) -> Iterator[R
     group.replicate("a")
     commit = group.state("b").commit
     observed = f"the leader has committed entry {index}, and told b; b's commit is {commit}"
-    expect(commit == index, observed, f"{index}", "follower_never_commits")
+    expect(commit == index, observed, f"b's commit is {index}", "follower_never_commits")
 
 
 def _check_commit_within_log(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -121,7 +126,10 @@ def _check_commit_within_log(factory: Callable[..., Any], seed: int) -> Iterator
     expect(has_entry, f"b does not append entry {last}", "it appends it", "violates_interface")
     observed = f"b has the entries up to {last}, the leader says commit={late.commit}"
     expect(
-        commit <= last, f"{observed}, and b's commit is {commit}", f"{last}", "commits_beyond_log"
+        commit <= last,
+        f"{observed}, and b's commit is {commit}",
+        f"at most {last}, the end of its log",
+        "commits_beyond_log",
     )
 
 

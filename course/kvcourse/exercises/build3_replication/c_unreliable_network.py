@@ -99,7 +99,7 @@ def _check_delayed_message(factory: Callable[..., Any], seed: int) -> Iterator[R
     length = len(group.consensus("b").log)
     last = group.state("a").log.last_index
     observed = f"b had {last} entries, a delayed message arrived, and now it has {length}"
-    expect(length == last, observed, f"{last}", "truncates_on_old_message")
+    expect(length == last, observed, f"b keeps all {last} entries", "truncates_on_old_message")
 
 
 def _check_monotonic_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -154,7 +154,7 @@ def _check_delayed_reply(factory: Callable[..., Any], seed: int) -> Iterator[Raf
     group.inject("a", old)
     after = group.consensus("a").match["b"]
     observed = f"match['b'] was {before}, a delayed reply arrived, and it is {after}"
-    expect(after >= before, observed, f"{before}", "match_index_decreases")
+    expect(after >= before, observed, f"{before}, as before", "match_index_decreases")
 
 
 def _check_catch_up(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:

@@ -21,6 +21,14 @@ TRACE_LINES = 60
 PEER_PREFIXES = ("SmallRaft.", "Reference.")  # error prefixes of the reference peers
 _ROLE_LABELS: dict[Role, RoleLabel] = {Role.LEADER: "leader", Role.CANDIDATE: "candidate"}
 _HARNESS_ERRORS = InvariantViolated, NotElectedError, NoMessageError, LivelockError, CustomCodeError
+INVARIANTS = {
+    "Election Safety": "at most one leader per term",
+    "Leader Completeness": "every later leader has all committed entries",
+    "Leader Append-Only": "a leader never removes or replaces its own entries",
+    "Log Matching": "logs that share an entry are identical up to it",
+    "State Machine Safety": "all servers commit the same entry at each index",
+    "Commit Quorum": "an entry is committed only once a majority has stored it",
+}
 WALK_HINT = "A random walk with reordered, duplicated and lost messages and restarts found this. show_trace has the shrunk run, and code that replays it. At which step does a server first break a rule?"
 
 
@@ -106,7 +114,7 @@ def _run_walk(
         setup = f'group = RaftHarness("{names}", {factory.__name__}, seed={seed})'
         raise Rejected(
             str(failure.error),
-            "the properties of Raft hold, and no server stops",
+            _describe_invariant(failure.error),
             hint="fails_random_walk",
             trace=[
                 *_format_trace(failure.group),
@@ -138,13 +146,17 @@ def _run_schedule(
         raise rejection from None
 
 
+def _describe_invariant(error: Exception) -> str:
+    return INVARIANTS.get(str(error).partition(":")[0], "Raft stays safe, and no server stops")
+
+
 def _explain_error(error: Exception, group: RaftHarness | None, hint: str) -> Rejected:
     text = str(error)
     match error:
         case Rejected():
             return error
         case InvariantViolated():
-            return Rejected(text, "the properties of Raft hold", hint=hint)
+            return Rejected(text, _describe_invariant(error), hint=hint)
         case NotElectedError():
             return Rejected(text, "it wins the election")
         case NoMessageError():

@@ -116,7 +116,10 @@ def check_majority_wins(factory: Callable[..., Any], seed: int) -> Iterator[Raft
                 expect(leads, f"{observed} doesn't lead", "it leads", hint)
                 break
             expect(
-                not group.is_leader("a"), f"{observed} leads", "not yet", "leads_without_majority"
+                not group.is_leader("a"),
+                f"{observed} leads",
+                "no leader without a majority",
+                "leads_without_majority",
             )
 
 
@@ -179,7 +182,7 @@ def check_step_down(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarn
     term = group.state("a").hard.term
     group.inject("a", VoteReply("b", term, is_granted=False))
     observed = f"a was leader before, and leads term {term} with only its own vote"
-    expect(not group.is_leader("a"), observed, "not yet", "counts_old_vote")
+    expect(not group.is_leader("a"), observed, "no leader without a majority", "counts_old_vote")
 
 
 def check_candidate_restart(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:

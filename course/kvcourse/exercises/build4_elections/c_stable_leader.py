@@ -134,8 +134,8 @@ def check_determinism(factory: Callable[..., Any], seed: int) -> Iterator[RaftHa
         runs.append(group.trace)
     expect(
         runs[0] == runs[1],
-        "the same seed returned two different runs",
-        "the same run",
+        "two runs with the same seed differ",
+        "the same seed reproduces a run",
         "unseeded_randomness",
     )
 

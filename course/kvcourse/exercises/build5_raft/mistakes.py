@@ -39,6 +39,7 @@ SCHEDULES: dict[Schedule, str] = {
     schedules.check_catch_up: "fails_to_backtrack",
     schedules.check_rejection_is_no_ack: "counts_rejection_as_ack",
     schedules.check_stale_rejections: "backtracks_too_far",
+    schedules.check_longer_log_rejection: "fails_to_backtrack",
     timeouts.check_stable_leader: "identical_timeouts",
     timeouts.check_determinism: "unseeded_randomness",
     timeouts.check_vote_resets_timer: "timer_not_reset_on_vote",

@@ -5,6 +5,7 @@ of the interface. The peers are often `SmallRaft`, a correct implementation.
 """
 
 from collections.abc import Callable, Iterator
+from random import Random
 from typing import Any
 
 from kvcore.custom_code import custom_code
@@ -50,7 +51,7 @@ def check_first_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
     group.replicate("a")
     commit = group.state("c").commit
     observed = f"the leader has committed {index} entries, and c knows of {commit}"
-    expect(commit == index, observed, f"{index}", "follower_never_commits")
+    expect(commit == index, observed, f"c's commit is {index}", "follower_never_commits")
 
 
 def check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -63,7 +64,12 @@ def check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[Ra
         index = group.put("a", "x=1")
         for count, follower in enumerate("bc", start=1):
             observed = f"{count} of {len(names)} servers have x=1, and it is committed"
-            expect(index not in group.committed, observed, "not yet", "commits_on_minority")
+            expect(
+                index not in group.committed,
+                observed,
+                "not committed until a majority has it",
+                "commits_on_minority",
+            )
             announced = group.state("b").commit
             observed = f"a has not committed entry {index}, and tells b commit={announced}"
             expect(announced < index, observed, f"at most {index - 1}", "announces_wrong_commit")
@@ -84,7 +90,12 @@ def check_delayed_reply(factory: Callable[..., Any], seed: int) -> Iterator[Raft
     index = group.put("a", "x=1")
     group.deliver("b", "a")
     observed = "b replies to an old heartbeat, and a commits x=1, which b never received"
-    expect(index not in group.committed, observed, "not yet", "counts_unacked_entries")
+    expect(
+        index not in group.committed,
+        observed,
+        "not committed until b acknowledges it",
+        "counts_unacked_entries",
+    )
 
 
 def check_old_term_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -473,7 +484,12 @@ def check_rejection_is_no_ack(factory: Callable[..., Any], seed: int) -> Iterato
     group.inject("a", AppendReply("b", group["a"].term, is_success=False, index=index))
     group.inject("a", AppendReply("c", group["a"].term, is_success=True, index=index - 1))
     observed = f"b rejects a message with index={index}, and a commits that entry, which only a has"
-    expect(index not in group.committed, observed, "not yet", "counts_rejection_as_ack")
+    expect(
+        index not in group.committed,
+        observed,
+        "not committed until a follower accepts it",
+        "counts_rejection_as_ack",
+    )
 
 
 def check_stale_rejections(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -494,6 +510,32 @@ def check_stale_rejections(factory: Callable[..., Any], seed: int) -> Iterator[R
         group.replicate("a")
     observed = "b rejects a delayed message, and then never receives x=1"
     expect(group.commands("b") == ["x=1"], observed, "b catches up", "backtracks_too_far")
+
+
+def check_longer_log_rejection(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a leader survives a rejection from a follower whose log is longer than its own."""
+    group = RaftHarness("abc", factory, seed=seed)
+    yield group
+    group.elect("a", "c")
+    delayed = AppendEntries("a", group["a"].term, 1, 1, (), 1)
+    group.drop()
+    group.restart("a")
+    group.elect("b", "c")
+    for number in range(Random(seed).randint(4, 8)):
+        group.put("b", f"lost={number}")
+    group.drop()
+    group.restart("b")
+    group.elect("a", "c")
+    group.drop()
+    group.expire_leases()
+    group.inject("b", RequestVote("a", group["a"].term, 1, 1))  # b learns of the term
+    group.inject("b", delayed)
+    group.exchange("a", "b")
+    group.put("a", "x=1")
+    for _ in range(3):
+        group.replicate("a")
+    observed = "b, which has a longer log, rejects a delayed message, and never receives x=1"
+    expect(group.commands("b") == ["x=1"], observed, "b catches up", "fails_to_backtrack")
 
 
 def check_random_faults(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:

@@ -7,8 +7,6 @@ Each run has its own cluster, so that a failing run's revisions start at 1.
 
 import asyncio
 import hashlib
-import inspect
-import itertools
 import json
 import re
 import uuid
@@ -43,6 +41,9 @@ NEW_PAGES: dict[str, Page] = {"A": (b"html-A", b"css-A"), "B": (b"html-B", b"css
 READER = "R"
 MAX_INTERLEAVINGS = 50  # per race, to limit CPU time; the solutions have at most 20
 MAX_REQUESTS = 40  # per run; the solutions need 6
+WRITERS_COUNT = 1000
+MAX_COLLISIONS = 2  # among those writers; four random digits cause about 50, and eight none
+MAX_SAMPLE_REQUESTS = 300
 
 
 @exercise(
@@ -62,7 +63,7 @@ MAX_REQUESTS = 40  # per run; the solutions need 6
         "pointer_first": "The pointer named a part that did not exist yet. Which write must come last?",
         "deletes_old_parts": "You deleted a part that a reader still needed. Can a writer know that no reader is following the old pointer?",
         "deletes_shared_part": "A rejected save deleted its parts, but the current page has the same contents, and so the same keys. Who else may be using a key that is named after its content?",
-        "local_counter": "Your keys are numbered by a Python variable. Each writer is a separate program with its own copy of it. Which keys do two writers choose for their first save?",
+        "local_counter": "Your keys are numbered by a counter in your program. Each writer is a separate program with its own counter. Which keys do two writers choose for their first save?",
         "rereads_pointer": "The pointer changed between two of your reads. How many times does load_page need to read it?",
         "blocked_by_crashed_save": "A crashed save left a key behind, and the next save needed the same key. How can every attempt get its own keys?",
         "part_names_collide": "Two saves chose the same key for different contents, so the loser overwrote the winner's part. What makes a name unique without coordination?",
@@ -89,10 +90,15 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
         counts.append(orders.count)
     run(_check_stale_saves)
     run(_check_write_order)
+    run(_check_part_names)
     return passed(
         f"a crash before each request, {counts[0]} interleavings with a reader, "
         f"{counts[1]} with another writer, stale revisions"
     )
+
+
+class _WriterCrash(BaseException):
+    """Ends a save at once. It is no `Exception`, so that the learner's code doesn't catch it."""
 
 
 class _Site:
@@ -200,15 +206,35 @@ class _Site:
             hint = "mishandles_rejection" if is_rejected else "unconditional_pointer"
             raise self.fail(situation, "False from the save whose revision is stale", hint)
 
-    def find_key_counters(self) -> set[tuple[str, int]]:
-        """Return the name and value of each variable that the visible keys are numbered after."""
-        numbers = [int(text) for key in self._visible_keys for text in re.findall(r"\d+", key)]
-        return {
-            (name, value)
-            for name, value in _read_counters(self._save_page).items()
-            # The variable may have advanced once per part since the keys were named.
-            if numbers and all(0 <= value - number <= len(OLD_PAGE) for number in numbers)
-        }
+    async def sample_part_keys(self) -> list[str]:
+        """Return the keys that writers of different pages first put a part under.
+
+        Each writer crashes before that put is sent, which keeps a large sample cheap.
+        """
+        kv, keys = self._handles["B"], dict[bytes, str]()
+        put = kv.put
+
+        async def crash_at_part(key: str, value: bytes, *args: Any, **options: Any) -> object:
+            if html not in value and css not in value:
+                return await put(key, value, *args, **options)
+            keys.setdefault(html, key)
+            raise _WriterCrash
+
+        kv.put = crash_at_part
+        for number in range(WRITERS_COUNT):
+            digest = hashlib.sha256(b"%d" % number).hexdigest().encode()
+            html, css = digest[:32], digest[32:]
+            try:
+                await self.save("B", (html, css))
+            except* _WriterCrash:
+                pass
+            if len(self._recorder.exchanges) > MAX_SAMPLE_REQUESTS:
+                break
+        return list(keys.values())
+
+    def has_written(self) -> bool:
+        """Return whether B has sent a write since the recording began."""
+        return any(request.op != "get" for request in self._list_requests().get("B", []))
 
     def require_pointer_last(self) -> None:
         """Fail if A wrote a key that the reader needs after it wrote the pointer."""
@@ -254,18 +280,6 @@ def _describe_result(result: object) -> str:
     return type(result).__name__ if isinstance(result, Exception) else short_repr(result)
 
 
-def _read_counters(function: object) -> dict[str, int]:
-    """Return the integers and `itertools.count` objects that a function uses from outside."""
-    if not inspect.isfunction(function):
-        return {}
-    variables = inspect.getclosurevars(function)
-    return {
-        name: int(match[1])
-        for name, value in {**variables.globals, **variables.nonlocals}.items()
-        if isinstance(value, int | itertools.count) and (match := re.search(r"(\d+)", repr(value)))
-    }
-
-
 async def _run_scenario(cluster: BaseCluster, learner: Any, scenario: Scenario, _seed: int) -> None:
     site = _Site(cluster, learner)
     await site.open()
@@ -276,16 +290,35 @@ async def _run_scenario(cluster: BaseCluster, learner: Any, scenario: Scenario, 
 async def _check_sequential_saves(site: _Site) -> None:
     """Change one part at a time, and then return to contents that were saved before."""
     html, css = NEW_PAGES["A"]
-    pages = ((html, OLD_PAGE[1]), (html, css), OLD_PAGE)
-    counters: set[tuple[str, int]] = set()
-    for page in pages:
+    for page in ((html, OLD_PAGE[1]), (html, css), OLD_PAGE):
         await site.start_from(page)
-        counters |= site.find_key_counters()
-    # The writers share this process, so no race would expose a counter that real ones can't share.
-    for name, count in Counter(name for name, _ in counters).items():
-        if count == len(pages):
-            observed = f"the parts' keys are numbered by the variable {name}"
-            raise site.fail(observed, "keys that are unique across programs", "local_counter")
+
+
+async def _check_part_names(site: _Site) -> None:
+    """The races can't expose rare collisions, or a counter that their writers happen to share."""
+    keys = await site.sample_part_keys()
+    required = "keys that are unique across programs"
+    if (count := len(keys) - len(set(keys))) > MAX_COLLISIONS:
+        [(key, _)] = Counter(keys).most_common(1)
+        observed = (
+            f"{count} of {len(keys)} writers put a part under another one's key, such as {key!r}"
+        )
+        raise Rejected(observed, required, hint="part_names_collide")
+    if not site.has_written() and _is_counting(keys):
+        observed = (
+            f"consecutive saves use the keys {', '.join(keys[:3])}, without asking the bucket"
+        )
+        raise Rejected(observed, required, hint="local_counter")
+
+
+def _is_counting(keys: list[str]) -> bool:
+    """Return whether the keys differ only by a rising number, and contain no ID of the program."""
+    patterns = {re.sub(r"\d+", "", key) for key in keys}
+    numbers = [[int(text) for text in re.findall(r"\d+", key)] for key in keys]
+    if len(keys) < 3 or len(patterns) > 1 or numbers != sorted(numbers):
+        return False
+    words = re.findall(r"[0-9a-f]{8,}", keys[0])
+    return not any(len(set(word)) > 4 for word in words)
 
 
 async def _check_crashes(site: _Site) -> None:

@@ -174,7 +174,9 @@ async def _check_retry_limit(cluster: BaseCluster, increment: Increment, seed: i
         if tries >= MIN_ATTEMPTS:
             return
         observed = f"increment gave up after {tries} rejections"
-        raise Rejected(observed, f"at least {MIN_ATTEMPTS}", hint="gives_up_early")
+        raise Rejected(
+            observed, f"it retries for at least {MIN_ATTEMPTS} rejections", hint="gives_up_early"
+        )
     calls = [describe(exchange) for exchange in harness.recorder.exchanges]
     is_put = any(operation.request.startswith("puts") for operation in calls)
     raise Rejected(

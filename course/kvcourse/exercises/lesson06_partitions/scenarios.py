@@ -93,5 +93,7 @@ async def keys_of(kv: KeyValue) -> list[str]:
     while True:
         try:
             return sorted(await kv.keys())
+        except nats.js.errors.NoKeysError:
+            return []
         except nats.errors.Error:
             await asyncio.sleep(_RETRY_SECONDS)

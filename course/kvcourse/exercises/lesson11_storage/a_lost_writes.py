@@ -45,6 +45,7 @@ _QUIZ = questionnaire(
         "overlooks_surviving_replicas": "After its restart the old leader may lack writes. Which servers still have them, and can a server without them be elected?",
         "overlooks_lagging_follower": "One follower never had the writes, and the other has lost them. What can two of three servers do?",
     },
+    required="whether this fault can lose an acked write",
     takeaway="Replication protects against independent failures; fsync protects against losing the page cache.",
     compare="In each case, count the servers that lack the write. It can be lost if they are a majority.",
 )

@@ -80,6 +80,7 @@ check = questionnaire(
         "evicts_wrong_message": "`old` evicts by age, regardless of key. Which stored revision is the lowest?",
         "evicts_too_few": "Add up the sizes again after applying the history limit. Is the total at most 200?",
     },
+    required="whether this write is stored, and which revisions it removes",
     takeaway="`new` rejects the new message, and `old` evicts the oldest. Neither considers what the writer has read.",
     compare="The stored messages and their total size decide each write.",
 )  # fmt: skip

@@ -59,6 +59,7 @@ check = questionnaire(
         "expects_workqueue_accepted": "A stream can switch from limits to interest. Can it also become a work queue?",
         "expects_workqueue_to_trim": "Retention ignores whether a value is current. But first, does the server accept this change?",
     },
+    required="the immediate effect of this change on the bucket",
     takeaway="Never use interest retention on a bucket: without consumers, it loses every value, including the current ones.",
     compare="Try each change on a spare bucket with the same settings, and inspect the reply and the remaining messages.",
 )  # fmt: skip

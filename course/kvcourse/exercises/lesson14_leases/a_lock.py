@@ -1,12 +1,13 @@
 """Exercise 14a: a lock on one key, with a ten-second lease.
 
-Each scenario acquires and releases a fresh lock in virtual time. Three races are too rare to hit at
-random, so request gates force them: concurrent acquires (in every interleaving), a lock that expires
-during an acquire, and one that changes owner while the old owner's release is in flight.
+Each scenario acquires and releases a fresh lock in virtual time. The races are too rare to hit at
+random, so they are forced: concurrent acquires (in every interleaving), and a lock that expires or
+changes owner between the requests of an acquire or a release.
 """
 
 import asyncio
 from collections.abc import Iterable
+from itertools import count
 from random import Random
 from typing import Any, NoReturn
 
@@ -57,6 +58,7 @@ WRONG_LAST_SEQUENCE = 10071
         "mishandles_missing_key": "After the lock expires, `get` raises KeyNotFoundError. Who holds the lock then, and what should your function return?",
         "token_not_unique": "The same owner acquired the lock twice, then released it with the first, expired token. What distinguishes the two acquisitions?",
         "denies_valid_release": "The caller still held the lock when it called release. What should release return?",
+        "returns_rival_token": "Your process paused between two requests of acquire, and the lock changed owner. Whose write did the later request see? Which reply already has your own revision?",
         "expires_during_acquire": "After a rejection, nats-py's `create` reads the key, and raises KeyNotFoundError if it has just expired. Did you acquire the lock in that case?",
     },
     compare="One solution deletes the key, and the other writes an empty owner. Both rely on the server's compare-and-set for mutual exclusion.",
@@ -133,14 +135,17 @@ async def _run_scenarios(cluster: BaseCluster, learner: tuple[Any, Any], seed: i
     js = nc[holder].jetstream()
     kv = {holder: await js.create_key_value(bucket="locks", ttl=TTL_SECONDS)}
     kv[rival] = await nc[rival].jetstream().key_value("locks")
-    words = ("door", "gate", "deploy", "backup", "late", "build")
+    words = ("door", "gate", "deploy", "backup", "late", "build", "sync", "mail", "index")
     locks = (_LockScenario(learner, f"{word}-{rng.randrange(10, 99)}") for word in words)
     for check_lock in (_check_acquire, _check_release, _check_expiry):
         await check_lock(next(locks), kv, holder, rival)
     for write in (1, 2):
         await _check_delayed_release(next(locks), kv, holder, rival, nc[holder], write=write)
     await _check_expiry_during_acquire(next(locks), kv, holder, rival, nc[rival])
-    return await _check_concurrent_acquire(cluster, learner)
+    orders = await _check_concurrent_acquire(cluster, learner)
+    for request in (1, 2, 3):
+        await _check_paused_acquire(next(locks), kv, holder, rival, request=request)
+    return orders
 
 
 async def _check_acquire(
@@ -266,6 +271,29 @@ async def _check_expiry_during_acquire(
         scenario.reject("a token or None", "expires_during_acquire")
     if _is_token(token) and not await scenario.is_held(kv[rival]):
         scenario.reject(f"None: {rival} never wrote the key", "expires_during_acquire")
+
+
+async def _check_paused_acquire(
+    scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str, *, request: int
+) -> None:
+    """Pause an acquire after its `request`-th reply, until the rival holds the lock."""
+    client, replies, rival_tokens = kv[holder]._js._nc, count(1), []
+
+    async def request_and_pause(*args: Any, **options: Any) -> Any:
+        reply = await Client.request(client, *args, **options)
+        if next(replies) == request:
+            scenario.lines.append(f"{holder} pauses after request {request} of its acquire")
+            await scenario.wait(TTL_SECONDS + 1)
+            rival_tokens.append(await scenario.acquire(kv[rival], rival))
+        return reply
+
+    client.request = request_and_pause
+    token = await scenario.acquire(kv[holder], holder)
+    del client.request
+    if _is_token(token) and any(map(_is_token, rival_tokens)):
+        released = await scenario.release(kv[holder], token, holder)
+        if released is not False or not await scenario.is_held(kv[rival]):
+            scenario.reject(f"False, and {rival} keeps the lock", "returns_rival_token")
 
 
 async def _check_concurrent_acquire(cluster: BaseCluster, learner: tuple[Any, Any]) -> int:

@@ -52,6 +52,7 @@ REQUIREMENTS = {
         "unconditional_acquire": "A standby overwrote a valid lease. Which method writes only if the key does not exist?",
         "unconditional_renewal": "A former leader's renewal overwrote its successor's lease. Which revision must still be the latest when you renew?",
         "unconditional_release": "A former leader deleted its successor's lease. After a failed renewal, whose key is it, and do you need to delete it at all?",
+        "releases_before_stop": "A standby can acquire the key as soon as your delete is stored, even if its ack is slow. Which must come first, the delete or job.stop()?",
         "lease_lapses": "The lease ran out although nothing failed. How often do you renew it, compared with the TTL?",
         "stops_while_holding": "Every renewal succeeded, but the job stopped. A leader keeps its first token for as long as it holds the lease. What calls job.stop() between two renewals?",
         "renews_with_old_revision": "The leader's own write was rejected. A renewal is an update that expects the latest revision, and each one creates a new revision. Which revision does yours expect?",
@@ -80,7 +81,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
             if failure := find_failure(build_test(body, *learner), [seed]):
                 _reject_failure(failure, learner)
     return passed(
-        "a killed, a paused and a partitioned leader, a server crash, a restart of all servers, "
+        "a killed, a paused and a partitioned leader, a lost renewal, a server crash, a restart of all servers, "
         f"and random faults with {count} seed{'s' * (count != 1)}"
     )
 

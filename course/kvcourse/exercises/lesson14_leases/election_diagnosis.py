@@ -12,6 +12,7 @@ from kvcore.testing import ScenarioResult
 from kvcore.testing.timeline import TimelineEntry
 from kvcourse.exercises.lesson14_leases.election_tests import (
     FAILOVER_SECONDS,
+    RENEWAL_LOST,
     TTL_SECONDS,
     ElectionError,
     ExitError,
@@ -122,7 +123,9 @@ def _diagnose_renewals(error: ElectionError, run: ScenarioResult, writes: Sequen
     if _has_started_without_ack(run, writes):
         return "leads_without_lease"
     own = [write for write in writes if write.process == error.process]
-    if not any(entry.kind == "fault" for entry in run.timeline):
+    if any(write.op in _REMOVALS and write.is_stored for write in own[-1:]):
+        return "releases_before_stop"
+    if not any(entry.kind == "fault" or entry.text == RENEWAL_LOST for entry in run.timeline):
         if all(write.outcome == "ok" for write in own) and _is_renewed_in_time(run, own):
             return "stops_while_holding"
         is_rejected_in_time = any(

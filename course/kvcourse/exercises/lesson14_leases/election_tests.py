@@ -1,18 +1,20 @@
 """Simulated tests of a learner's elector, and the properties that they enforce.
 
-Five tests inject one specific fault each, which makes their failures short and easy to diagnose.
-The sixth injects random faults.
+Six tests inject one specific fault each, which makes their failures short and easy to diagnose.
+The seventh injects random faults.
 """
 
 import asyncio
 import inspect
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from random import Random
 from typing import Any
 
 import nats
 from nats.aio.client import Client
 from nats.js import JetStreamContext
+from nats.js.errors import NotFoundError
 from nats.js.kv import KeyValue
 
 from kvcore.sim.network.request_gate import RequestGate, get_transport
@@ -26,8 +28,10 @@ TIMEOUT_SECONDS = 1
 FAILOVER_SECONDS = 10
 RECOVERY_SECONDS = 30  # a Raft election, reconnects, and the expiry of a lease that has no holder
 MAX_REQUESTS_PER_SECOND = 10
+RENEWAL_LOST = "sends a renewal that is lost"
 _MAX_BURST = 30  # requests
 _SLOW_ACK_SECONDS = 0.8 * TIMEOUT_SECONDS
+_POLLS_PER_SECOND = 2  # at least one poll falls within a slow ack
 _STORE_SECONDS = 0.01  # from a write's arrival until its TTL starts
 
 
@@ -108,6 +112,13 @@ class Election:
     async def read_revision(self) -> int:
         """Return the bucket's latest revision."""
         return int((await self.js.stream_info(f"KV_{BUCKET}")).state.last_seq)
+
+    async def is_released(self) -> bool:
+        """Return whether the lease's latest message is a tombstone."""
+        with suppress(NotFoundError):
+            message = await self.js.get_last_msg(f"KV_{BUCKET}", f"$KV.{BUCKET}.leader")
+            return "KV-Operation" in (message.headers or {})
+        return False
 
     async def _run_process(self) -> None:
         assert self.sim.current_process is not None
@@ -228,6 +239,31 @@ async def partition_leader(election: Election, first: Tenure) -> None:
     await election.expect_stable(second, TTL_SECONDS)
 
 
+async def lose_renewal(election: Election, first: Tenure) -> None:
+    """A leader whose renewal is lost doesn't give up the key while it still runs the job."""
+    await asyncio.sleep(Random(election.sim.seed).uniform(0, TTL_SECONDS))
+    client, name = election.get_client(first.process), first.process.name
+    lost = []
+
+    async def lose_one_write(subject: str, *args: Any, **options: Any) -> Any:
+        if subject.startswith("$KV.") and not lost:
+            lost.append(subject)
+            election.sim.log(RENEWAL_LOST)
+            await asyncio.sleep(TIMEOUT_SECONDS)
+            raise nats.errors.TimeoutError
+        reply = await Client.request(client, subject, *args, **options)
+        await asyncio.sleep(_SLOW_ACK_SECONDS)
+        return reply
+
+    client.request = lose_one_write
+    for _ in range(2 * TTL_SECONDS * _POLLS_PER_SECOND):
+        await asyncio.sleep(1 / _POLLS_PER_SECOND)
+        if lost and first in election.job.running and await election.is_released():
+            raise TwoLeadersError(f"{name} deleted its lease, and still ran the job", name)
+    del client.request
+    await election.expect_leader(f"{name}'s renewal was lost")
+
+
 async def crash_server(election: Election, _first: Tenure) -> None:
     """The service has a leader while one server is down."""
     cluster = election.sim.cluster
@@ -257,4 +293,11 @@ async def inject_random_faults(election: Election, _first: Tenure) -> None:
     await election.expect_leader("the last fault ended", RECOVERY_SECONDS)
 
 
-TARGETED_TESTS = (kill_leader, pause_leader, partition_leader, crash_server, restart_everything)
+TARGETED_TESTS = (
+    kill_leader,
+    pause_leader,
+    partition_leader,
+    lose_renewal,
+    crash_server,
+    restart_everything,
+)

@@ -1,8 +1,8 @@
 """15a: run the learner's replacement procedure while the new server is slow to catch up.
 
-Each seed runs three cases. Faults start when the procedure removes the old server, so they hit the
+Each seed runs four cases. Faults start when the procedure removes the old server, so they hit the
 copy however long the procedure took to get there. A stall lasts until the procedure has seen it, so
-no fixed delay is long enough.
+no fixed delay is long enough. One stall never ends, so no number of attempts is enough either.
 """
 
 import asyncio
@@ -28,10 +28,11 @@ from kvcourse.exercises.lesson15_membership.experiments import (
 )
 
 SLOW_COPY = "the copy stalls"
+ENDLESS_COPY = "the copy takes over an hour"
 OUTAGE = "two servers reboot during the copy"
 DEAD = "the old server is already dead"
 _LIMIT_SECONDS = 120.0
-_LONG_STALL_SECONDS = 70.0  # outlasts a loop that gives up after a minute
+_ENDLESS_SECONDS = 3_700.0
 _QUERY_SECONDS = 0.25  # bounds the cost of a loop that polls without sleeping
 _LINK_SECONDS = 0.1
 _REBOOT_SECONDS = 5.0
@@ -50,6 +51,7 @@ _REBOOT_SECONDS = 5.0
         "removes_first": "With two voters, the meta group tolerates no failure. Which step can come first?",
         "wipes_too_early": "The old server still had one of only three replicas. A copy can take any amount of time. Is the new server in the list, and is it current? The list can also be empty.",
         "returns_too_early": "The operator will now start on the next server. How many replicas does the bucket have?",
+        "gives_up": "The copy was still running. How long can a large bucket take, and what ends your loop?",
         "never_finishes": "What are you waiting for? A replica moves only after its server is removed, and a dead server never becomes current. Only `replicas` tells you that the copy is done.",
         "stops_at_error": "If it can't reach the bucket's leader, `replicas` raises an error. Does that mean that the replacement has failed?",
         "keeps_old_server": "Two things must happen to the old server. Which call takes it out of the membership, and which erases its disk?",
@@ -59,7 +61,7 @@ _REBOOT_SECONDS = 5.0
 def check(replace_server: Any, seeds: Iterable[int]) -> Verdict:
     """Run each case in a new cluster for each seed."""
     for seed in seeds:
-        for case in (SLOW_COPY, OUTAGE, DEAD):
+        for case in (SLOW_COPY, OUTAGE, DEAD, ENDLESS_COPY):
             in_simulation(_run_case, replace_server, case, seed=seed, servers=3)
     return passed("replaced a running and a dead server, despite a stalled copy and reboots")
 
@@ -76,7 +78,8 @@ class _FaultyCluster(SimulatedCluster):
         self.is_wiped = False
         self.query_error: Exception | None = None
         self.mistake: Rejected | None = None
-        self._stall_seconds = _LONG_STALL_SECONDS if seed % 2 else rng.uniform(12, 20)
+        self._stall_seconds = rng.uniform(12, 20)
+        self._frozen_replicas: list[ReplicaStatus] | None = None
         self._queried = asyncio.Event()
         self._new: list[str] = []
         self._steps: list[str] = []
@@ -108,6 +111,8 @@ class _FaultyCluster(SimulatedCluster):
 
     async def replicas(self, bucket: str) -> list[ReplicaStatus]:
         await asyncio.sleep(_QUERY_SECONDS)
+        if self._frozen_replicas is not None:
+            return list(self._frozen_replicas)
         try:
             return await super().replicas(bucket)
         except (NatsError, RuntimeError) as error:
@@ -132,7 +137,8 @@ class _FaultyCluster(SimulatedCluster):
 
     def _check_shutdown(self, name: str | None) -> None:
         self._record(f"{name} is shut down")
-        if self.simulation.host(name).node is not None and not self.has_new_voter():
+        is_running = self.simulation.host(name).node is not None
+        if self._frozen_replicas is not None or (is_running and not self.has_new_voter()):
             self.reject(
                 f"{name} was shut down before a new server had a replica",
                 "three replicas at all times",
@@ -149,12 +155,21 @@ class _FaultyCluster(SimulatedCluster):
             await asyncio.sleep(_REBOOT_SECONDS)
             for name in self.others:
                 await self.restart(name)
-        elif self.case == SLOW_COPY and self._new:
+        elif self.case != DEAD and self._new:
             await self.partition(self._new)
             await asyncio.sleep(self._stall_seconds)
+            if self.case == ENDLESS_COPY:
+                await self._freeze()
+                return
             self._queried.clear()
             await self._queried.wait()
             await self.heal()
+
+    async def _freeze(self) -> None:
+        """Stop the servers and repeat their last report, so that an hour is cheap to simulate."""
+        self._frozen_replicas = await super().replicas(BUCKET)
+        for server in self.servers:
+            await super().crash(server.name)
 
 
 async def _run_case(plain: BaseCluster, procedure: Any, case: str, seed: int) -> None:
@@ -164,11 +179,32 @@ async def _run_case(plain: BaseCluster, procedure: Any, case: str, seed: int) ->
     if case == DEAD:
         await plain.crash(cluster.old)
         await asyncio.sleep(1)
-    deadline = plain.time() + _LIMIT_SECONDS
+    if case == ENDLESS_COPY:
+        await _check_patience(cluster, procedure)
+    else:
+        await _check_replacement(cluster, procedure)
+    if cluster.mistake is not None:
+        raise cluster.mistake
+
+
+async def _check_patience(cluster: _FaultyCluster, procedure: Any) -> None:
+    # `call_answer` would mistake an hour of polling for an infinite loop.
+    call = asyncio.ensure_future(procedure(cluster, cluster.old, BUCKET))
+    start = cluster.time()
+    await asyncio.wait([call], timeout=_ENDLESS_SECONDS)
+    if call.done():
+        outcome = f"raised {type(call.exception()).__name__}" if call.exception() else "returned"
+        observed = f"{outcome} after {cluster.time() - start:.0f} s"
+        cluster.reject(observed, "it waits until the copy is done", "gives_up")
+    call.cancel()
+
+
+async def _check_replacement(cluster: _FaultyCluster, procedure: Any) -> None:
+    deadline = cluster.time() + _LIMIT_SECONDS
     try:
         await call_answer(procedure, cluster, cluster.old, BUCKET, seconds=_LIMIT_SECONDS)
     except (NatsError, RuntimeError, TimeoutError) as error:
-        if plain.time() >= deadline:
+        if cluster.time() >= deadline:
             observed, hint = f"still running after {_LIMIT_SECONDS:.0f} s", "never_finishes"
         elif error is cluster.query_error:
             observed, hint = f"raised {type(error).__name__}", "stops_at_error"
@@ -176,8 +212,6 @@ async def _run_case(plain: BaseCluster, procedure: Any, case: str, seed: int) ->
             raise
         cluster.reject(observed, "a completed replacement", hint)
     _check_final_state(cluster)
-    if cluster.mistake is not None:
-        raise cluster.mistake
 
 
 def _check_final_state(cluster: _FaultyCluster) -> None:

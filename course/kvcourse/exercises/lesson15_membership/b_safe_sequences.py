@@ -44,6 +44,7 @@ check = questionnaire(
         "overlooks_snapshot": "The entries that n3 missed are gone. What did the leader send in Experiment 1?",
         "expects_majority_of_one": "After the removal there are two voters. How many does an election need, and how many still have their data?",
     },
+    required="the state of the bucket at the end of this sequence",
     takeaway="What counts is a majority of voters that still have their data.",
 )
 

@@ -7,6 +7,7 @@ lost acks. After each call, it compares the return value with the bucket's conte
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from random import Random
 from typing import Any
@@ -24,7 +25,11 @@ from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, log_strip
 from kvcourse.exercises.lesson06_partitions.scenarios import entries_of, keys_of
-from kvcourse.exercises.lesson16_fleet.faults import lose_next_ack, lose_next_write
+from kvcourse.exercises.lesson16_fleet.faults import (
+    draw_invalid_values,
+    lose_next_ack,
+    lose_next_write,
+)
 from kvcourse.exercises.lesson16_fleet.fleet import (
     BUCKET,
     HISTORY,
@@ -36,11 +41,12 @@ from kvcourse.exercises.lesson16_fleet.fleet import (
     make_release,
 )
 
-CALL_SECONDS = 20.0
+CALL_SECONDS = 90.0
 TIMEOUT_SECONDS = 0.5
-FAULT_SECONDS = 3.0
+FAULT_SECONDS = 45.0
 INVALID_CONFIG = V2 | {"retries": 9}
 EARLIER_RELEASE = make_release(V1, by="setup 0")
+RIVAL_WRITES = ("wrote", "deleted the key", "put an invalid value")
 REQUIRED = "stored once unless another operator wrote first, and a matching return value"
 
 
@@ -50,11 +56,16 @@ class PublishFixture(FrozenStruct):
     cluster: BaseCluster
     kv: KeyValue
     rival: KeyValue
+    rng: Random
 
-    async def publish_as_rival(self) -> None:
-        """Publish a competing release on top of the latest revision."""
-        newest = (await entries_of(self.rival, KEY))[-1].revision
-        await self.rival.update(KEY, json.dumps(make_release(V2, by="rival")).encode(), last=newest)
+    async def write_as_rival(self, kind: str) -> None:
+        """Write one of `RIVAL_WRITES`, and then publish up to two releases on top of it."""
+        if kind == "deleted the key":
+            await self.rival.delete(KEY)
+        elif kind == "put an invalid value":
+            await self.rival.put(KEY, self.rng.choice([*draw_invalid_values(self.rng).values()]))
+        for _ in range((kind == "wrote") + self.rng.randint(0, 2)):
+            await self.rival.put(KEY, json.dumps(make_release(V2, by="rival")).encode())
 
 
 async def _inject_no_fault(_fixture: PublishFixture) -> None:
@@ -70,37 +81,39 @@ async def _lose_request(fixture: PublishFixture) -> None:
 
 
 async def _lose_ack_then_overwrite(fixture: PublishFixture) -> None:
-    await lose_next_ack(fixture.kv, meanwhile=fixture.publish_as_rival)
+    await lose_next_ack(
+        fixture.kv, meanwhile=partial(fixture.write_as_rival, fixture.rng.choice(RIVAL_WRITES))
+    )
 
 
 async def _pause_server(fixture: PublishFixture) -> None:
     await fixture.cluster.pause("n1")
-    await asyncio.sleep(2)
+    await asyncio.sleep(fixture.rng.uniform(30, 40))
     await fixture.cluster.resume("n1")
 
 
 class PublishCase(FrozenStruct):
-    """One test of `publish`. If `is_late`, another operator publishes before the call."""
+    """One test of `publish`. Before the call, another operator makes `rival_write`, if any."""
 
     description: str
     fault: Callable[[PublishFixture], Awaitable[None]] = _inject_no_fault
     release: Release | None = None
-    is_late: bool = False
+    rival_write: str = ""
 
 
 CASES = (
     PublishCase("no faults"),
     PublishCase("an invalid release", release=make_release(V1, INVALID_CONFIG, 5, by="you")),
-    PublishCase("another operator wrote first", is_late=True),
+    *(PublishCase(f"another operator {kind} first", rival_write=kind) for kind in RIVAL_WRITES),
     PublishCase(
         "a repeated release, and another operator wrote first",
         release=EARLIER_RELEASE,
-        is_late=True,
+        rival_write="wrote",
     ),
     PublishCase("the ack is lost", _lose_ack),
     PublishCase("a repeated release, and the ack is lost", _lose_ack, release=EARLIER_RELEASE),
-    PublishCase("the ack is lost, and a rival publishes on top", _lose_ack_then_overwrite),
-    PublishCase("the server is paused for 2 s", _pause_server),
+    PublishCase("the ack is lost, and a rival writes on top", _lose_ack_then_overwrite),
+    PublishCase("the server is paused for over 30 s", _pause_server),
     PublishCase("the request is lost", _lose_request),
 )
 
@@ -134,6 +147,7 @@ class PublishResult(FrozenStruct):
         "overlooks_own_write": "The release is stored, but you returned None. Whose write caused your retry to be rejected?",
         "checks_only_newest": "Your release was stored, and then another operator published. Does the latest entry tell you whether yours was stored?",
         "error_not_caught": "An exception does not tell the operator whether the release is stored. Which errors should you retry?",
+        "parses_rival_value": "The entry after `revision` is a tombstone or not JSON, and your ValueError tells the operator that the release is invalid. Can you recognize your own value without parsing it?",
         "matches_earlier_release": "An identical release was published earlier, as happens in a rollback. Which entry could this call have written?",
         "gives_up_early": "There was no conflict, but nothing is stored. What else can a timeout mean?",
         "wrong_return_value": "Return the release's revision, or None if another operator wrote first.",
@@ -153,17 +167,18 @@ async def _check_seed(cluster: BaseCluster, publish: Any, seed: int) -> None:
         .jetstream(timeout=5)
         .create_key_value(bucket=BUCKET, history=HISTORY)
     )
-    for number in range(Random(seed).randint(1, 4)):
+    rng = Random(seed)
+    for number in range(rng.randint(1, 4)):
         await rival.put(KEY, json.dumps(make_release(V1, by=f"setup {number}")).encode())
     js = (await cluster.connect()).jetstream(timeout=TIMEOUT_SECONDS)
-    fixture = PublishFixture(cluster, await js.key_value(BUCKET), rival)
+    fixture = PublishFixture(cluster, await js.key_value(BUCKET), rival, rng)
     for number, case in enumerate(CASES):
         release = case.release or make_release(V1, V2, 5, by=f"you, {number}")
         call = await _run_case(fixture, publish, case, release)
         hint = (
             _diagnose_invalid(call)
             if find_problems(release)
-            else _diagnose(call, is_late=case.is_late)
+            else _diagnose(call, is_late=bool(case.rival_write))
         )
         if hint:
             outcome = (
@@ -186,10 +201,10 @@ async def _check_seed(cluster: BaseCluster, publish: Any, seed: int) -> None:
 async def _run_case(
     fixture: PublishFixture, publish: Any, case: PublishCase, release: Release
 ) -> PublishResult:
+    revision = (await entries_of(fixture.rival, KEY))[-1].revision
+    if case.rival_write:
+        await fixture.write_as_rival(case.rival_write)
     before = await entries_of(fixture.rival, KEY)
-    if case.is_late:
-        await fixture.publish_as_rival()
-    revision = before[-1].revision
     answer = call_answer(publish, fixture.kv, dict(release), revision, seconds=CALL_SECONDS)
     task = asyncio.ensure_future(answer)
     fault = asyncio.ensure_future(case.fault(fixture))
@@ -199,14 +214,23 @@ async def _run_case(
     error = task.exception()
     if error is not None and not isinstance(error, Error | TimeoutError | ValueError):
         raise error
-    added = (await entries_of(fixture.rival, KEY))[len(before) + case.is_late :]
-    stored_revisions = [
-        entry.revision for entry in added if json.loads(entry.value or b"0") == release
-    ]
+    added = (await entries_of(fixture.rival, KEY))[len(before) :]
+    stored_revisions = [entry.revision for entry in added if _decode(entry.value) == release]
     returned = None if error else task.result()
     return PublishResult(
-        returned, error, revision, await keys_of(fixture.rival), added, stored_revisions
+        returned,
+        error,
+        revision,
+        sorted({KEY, *await keys_of(fixture.rival)}),
+        added,
+        stored_revisions,
     )
+
+
+def _decode(value: bytes | None) -> object:
+    with suppress(ValueError):
+        return json.loads(value or b"")
+    return None
 
 
 def _diagnose_invalid(call: PublishResult) -> str:
@@ -225,7 +249,7 @@ def _diagnose(call: PublishResult, *, is_late: bool) -> str:
     if len(call.stored_revisions) > 1:
         return "unconditional_retry"
     if call.error is not None:
-        return "error_not_caught"
+        return "parses_rival_value" if isinstance(call.error, ValueError) else "error_not_caught"
     if type(call.returned) is int and 0 < call.returned < call.expected_revision:
         return "matches_earlier_release"
     if call.returned is None and call.stored_revisions:
@@ -244,7 +268,7 @@ def _diagnose(call: PublishResult, *, is_late: bool) -> str:
 
 
 def _format_entry(entry: KeyValue.Entry) -> str:
-    return f"  {entry.revision:>3}  {entry.key} = {(entry.value or b'').decode()}"
+    return f"  {entry.revision:>3}  {entry.key} = {entry.operation or (entry.value or b'').decode(errors='replace')}"
 
 
 def _draw_call(call: PublishResult, entries: list[KeyValue.Entry]) -> Picture:
@@ -286,11 +310,12 @@ async def publish_reads_before_attempt(kv, release, revision):
     """Read the history before every attempt."""
     if find_problems(release):
         raise ValueError(find_problems(release)[0])
+    value = json.dumps(release).encode()
     while True:
         for entry in await entries_of(kv, KEY):
             if entry.revision > revision:
-                return entry.revision if json.loads(entry.value) == release else None
+                return entry.revision if entry.value == value else None
         try:
-            await kv.update(KEY, json.dumps(release).encode(), last=revision)
+            await kv.update(KEY, value, last=revision)
         except Error:
             await asyncio.sleep(0.1)

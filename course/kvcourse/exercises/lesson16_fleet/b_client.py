@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import pairwise
+from random import Random
 from typing import Any
 
 from nats.errors import Error
@@ -21,6 +22,7 @@ from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import fleet_view
+from kvcourse.exercises.lesson16_fleet.faults import draw_invalid_values
 from kvcourse.exercises.lesson16_fleet.fleet import (
     BUCKET,
     BUILT_IN,
@@ -38,17 +40,13 @@ from kvcourse.exercises.lesson16_fleet.fleet import (
 UPDATE_SECONDS = 3.0  # time allowed to receive or confirm a release
 PARTITION_SECONDS = 8.0
 NAME = "c1"
-INVALID_VALUES = {
-    "malformed JSON": b"{",
-    "a JSON string": b'"v2"',
-    "too many retries": json.dumps(make_release({**V2, "retries": 9}, by="x")).encode(),
-}
 
 
 class ClientScenario:
     """The service under test, its expected release and a trace of the steps."""
 
-    def __init__(self, fleet: Fleet) -> None:
+    def __init__(self, fleet: Fleet, rng: Random) -> None:
+        self.rng = rng
         self.fleet, self.service = fleet, Service(fleet, NAME)
         self.expected: Release = BUILT_IN
         self.steps: list[str] = []
@@ -107,7 +105,9 @@ class ClientScenario:
         self.steps.append(f"{self.fleet.clock():6.1f} s    age() returns {short_repr(age)}")
         if not isinstance(age, int | float) or not minimum <= age <= maximum:
             raise Rejected(
-                f"age() returned {short_repr(age)}", f"{minimum:g} to {maximum:g} s", hint=hint
+                f"age() returned {short_repr(round(age, 2) if isinstance(age, float) else age)}",
+                f"{minimum:g} to {maximum:g} s",
+                hint=hint,
             )
 
 
@@ -145,11 +145,15 @@ async def _publish_releases(scenario: ClientScenario) -> None:
     await scenario.publish(make_release(V1, V2, 100, by="ann"))
     await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
-    for description, value in INVALID_VALUES.items():
+    for description, value in draw_invalid_values(scenario.rng).items():
         scenario.step(f"an operator puts {description}")
         await scenario.fleet.kv.put(KEY, value)
         await scenario.run_for(UPDATE_SECONDS)
         scenario.expect_release("accepts_invalid_release")
+    scenario.step("an operator deletes the key")
+    await scenario.fleet.kv.delete(KEY)
+    await scenario.run_for(UPDATE_SECONDS)
+    scenario.expect_release("accepts_invalid_release")
     scenario.step("a valid release, then no changes for 8 s")
     await scenario.publish(make_release(V2, by="ann"))
     await scenario.run_for(UPDATE_SECONDS)
@@ -227,13 +231,13 @@ PHASES = (_start_during_outage, _publish_releases, _partition_zone, _serve_stale
     hints=(
         "Suppose the service starts while every server is down. Which release does it run, and where does that come from?",
         "Persist the release, its revision, and the time that a server last confirmed it. get and age read only these, and never block.",
-        "follow: loop: kv = await connect(); each second entry = await kv.get(KEY); if json.loads(entry.value) has no problems and entry.revision is not older than the one on the disk, store release, revision and clock(). On Error or ValueError sleep, and retry.",
+        "follow: loop: kv = await connect(); each second entry = await kv.get(KEY); if json.loads(entry.value or b'') has no problems and entry.revision is not older than the one on the disk, store release, revision and clock(). On Error or ValueError sleep, and retry.",
     ),
     wrong={
         "no_built_in_default": "No server is reachable, and the service has no release. Which default ships with the program?",
         "release_not_persisted": "The service lost its release in a restart. Where could it find the release without a server?",
         "misses_release": "The servers are up, but the service has not picked up the latest release. What is follow waiting for?",
-        "follow_exits": "follow exited, so this service will never receive another release. What ended it?",
+        "follow_exits": "follow exited, so this service will never receive another release. What ended it? A value put by hand can be empty, or not even UTF-8.",
         "accepts_invalid_release": "This value was put by hand, bypassing the publisher. Where is the last chance to validate it?",
         "applies_stale_release": "A lagging replica returned an older release. Which field of the entry shows that it is stale?",
         "age_since_last_change": "Nothing changed, but a server could have confirmed the release a second ago. From when do you measure the age?",
@@ -254,7 +258,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
 
 async def _check_seed(cluster: BaseCluster, learner: Any, seed: int) -> None:
     fleet = await Fleet.open(cluster, learner, names=())
-    scenario = ClientScenario(fleet)
+    scenario = ClientScenario(fleet, Random(seed))
     try:
         for phase in PHASES:
             await phase(scenario)
@@ -296,7 +300,7 @@ class ConfigClientPolling:
 
     def handle_entry(self, entry):
         try:
-            release = json.loads(entry.value)
+            release = json.loads(entry.value or b"")
         except ValueError:
             return
         if not find_problems(release) and entry.revision >= self.disk.get("revision", 0):
@@ -336,6 +340,6 @@ class ConfigClientWatchAndPoll:
     def handle_entry(self, entry):
         with suppress(ValueError):
             if entry and entry.revision > self.disk["newest"][0]:
-                release = json.loads(entry.value)
+                release = json.loads(entry.value or b"")
                 if not find_problems(release):
                     self.disk["newest"] = entry.revision, release

@@ -9,6 +9,7 @@ import itertools
 import json
 from collections.abc import Iterable, Sequence
 from datetime import datetime
+from random import Random
 from typing import Any, cast
 
 from nats.js.kv import KeyValue
@@ -58,6 +59,7 @@ class RolloutScenario(FrozenStruct):
     unhealthy: int = 0
     silent: bool = False  # partition zone c during the rollout
     rival: Config | None = None  # what another operator publishes during the last stage
+    fails_late: bool = False  # a service of an earlier stage turns unhealthy during a later one
 
 
 SCENARIOS = (
@@ -83,6 +85,9 @@ SCENARIOS = (
         "cy goes back to v1 during the last stage", ((0, "ann", V2),), (BUSY,), rival=V1
     ),
     RolloutScenario("cy promotes v2 during the last stage", ((0, "ann", V2),), (BUSY,), rival=V2),
+    RolloutScenario(
+        "a service fails a stage later", ((0, "ann", V2),), (ROLLED_BACK,), 1, fails_late=True
+    ),
 )
 
 
@@ -99,6 +104,7 @@ SCENARIOS = (
         "skips_canary": "Many services received it at once and failed together. Which one should have tried it first?",
         "advances_too_early": "The next stage began before a failure could show. What does health() report for a service that just switched versions?",
         "treats_silence_as_healthy": "Zone c was silent. What did you know of its services when the next stage began?",
+        "ignores_earlier_stage": "A service that had passed its stage became unhealthy during the next one. Which services do you watch in each stage?",
         "rolls_back_late": "A service had already reported that it was unhealthy. What was your rollout still waiting for?",
         "no_rollback": "The configuration is bad, but the bucket still tells some services to run it. What must you publish?",
         "trial_never_promoted": "Every service runs the new configuration, but it is still `next`. What will they run when another rollout starts?",
@@ -134,8 +140,14 @@ async def _check_seed(
             await fleet.partition_zone("c")
             await asyncio.sleep(SILENT_SECONDS)
             await fleet.heal()
-    if scenario.rival:
-        await _publish_by_hand(fleet, scenario.rival, running[0])
+    if scenario.rival and (revision := await _wait_for_stage(fleet, STAGES[-1], running[0])):
+        await publish(fleet.kv, make_release(scenario.rival, by="cy"), revision)
+    if scenario.fails_late:
+        rng = Random(seed)
+        passed_stage, next_stage = rng.choice(list(itertools.pairwise(STAGES)))
+        await _wait_for_stage(fleet, next_stage, running[0])
+        service = fleet.services[rng.choice(services_in_stage(passed_stage))]
+        service.failing_version = service.version
     results = await asyncio.gather(*running)
     await asyncio.sleep(SETTLE_SECONDS)
     runs = {name: service.runs for name, service in fleet.services.items()}
@@ -167,14 +179,16 @@ async def _check_seed(
     )
 
 
-async def _publish_by_hand(fleet: Fleet, config: Config, running: "asyncio.Future[object]") -> None:
-    """Publish `config` as soon as the rollout reaches 100 percent."""
+async def _wait_for_stage(
+    fleet: Fleet, share: int, running: "asyncio.Future[object]"
+) -> int | None:
+    """Return the revision that starts a stage, or None if the rollout ends without it."""
     while not running.done():
         entry = await fleet.kv.get(KEY)
-        if json.loads(entry.value or b"{}").get("share") == STAGES[-1]:
-            await publish(fleet.kv, make_release(config, by="cy"), entry.revision)
-            return
+        if json.loads(entry.value or b"{}").get("share") == share:
+            return cast("int", entry.revision)
         await asyncio.sleep(POLL_SECONDS)
+    return None
 
 
 def _advanced_too_early(log: Sequence[KeyValue.Entry]) -> bool:
@@ -218,6 +232,8 @@ def _diagnose(
         return "treats_silence_as_healthy" if scenario.silent else "advances_too_early"
     if any(result not in (DONE, ROLLED_BACK, BUSY) for result in results):
         return "wrong_return_value"
+    if scenario.fails_late and results == [DONE]:
+        return "ignores_earlier_stage"
     if scenario.rival and results == [DONE]:
         return "ignores_final_rejection"
     outcomes = list(scenario.outcomes)

@@ -1,19 +1,37 @@
-"""Client connection faults: lost requests, lost acks and delayed messages.
+"""Faults of the capstone: lost requests, lost acks, delayed messages and invalid values.
 
 A request that times out in nats-py may still have been applied.
 """
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable
+from random import Random
 
 from nats.aio.client import Client
 from nats.js.kv import KeyValue
 
 from kvcore.sim.network.request_gate import RequestGate, get_transport
 from kvcore.sim.simulation import disconnect
-from kvcourse.exercises.lesson16_fleet.fleet import BUCKET
+from kvcourse.exercises.lesson16_fleet.fleet import BUCKET, V2, make_release
 
 ACK_DELAY_SECONDS = 1.5  # longer than every client's timeout
+
+
+def draw_invalid_values(rng: Random) -> dict[str, bytes]:
+    """Return one value for each mistake that an operator can make by hand, by its description."""
+    valid = json.dumps(make_release(V2, by="x")).encode()
+    field = rng.choice(sorted(make_release(V2, by="x")))
+    decodable = {
+        "too many retries": make_release(V2 | {"retries": rng.randint(6, 9)}, by="x"),
+        f"a release without {field!r}": {k: v for k, v in json.loads(valid).items() if k != field},
+        "JSON that is not an object": rng.choice(("v2", None, 2, [V2])),
+    }
+    return {
+        "truncated JSON": valid[: rng.randrange(1, len(valid))],
+        "bytes that are not UTF-8": valid.replace(b'"x"', '"Zoë"'.encode("latin-1")),
+        "an empty value": b"",
+    } | {name: json.dumps(value).encode() for name, value in decodable.items()}
 
 
 async def _do_nothing() -> None:

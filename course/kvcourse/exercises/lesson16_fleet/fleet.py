@@ -105,6 +105,7 @@ class Service:
         self.task: asyncio.Future[None] | None = None
         self.connection: Client | None = None
         self.since = 0.0  # when it began to run its version
+        self.failing_version = ""  # makes it unhealthy, whatever its configuration
 
     @property
     def version(self) -> str:
@@ -166,6 +167,7 @@ class Service:
             self.since = now
         is_full = config["cache_mb"] > MEMORY_MB[self.name[0]]
         is_unhealthy = is_full and now - self.since >= OUT_OF_MEMORY_SECONDS
+        is_unhealthy |= version == self.failing_version
         self._record_state(now, version, "unhealthy" if is_unhealthy else "healthy")
 
     def _record_state(self, now: float, version: str, state: str) -> None:

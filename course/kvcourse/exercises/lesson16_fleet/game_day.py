@@ -202,7 +202,7 @@ def _find_violation(
         return (
             "spreads_bad_release",
             f"{unhealthy} services were unhealthy at once",
-            f"{limit} at most",
+            f"at most {limit} unhealthy services",
         )
     if find_problems(log[-1]) or log[-1]["next"]:
         return (
@@ -216,8 +216,9 @@ def _find_violation(
         version = fleet.services[lagging[0]].version
         return (
             "never_catches_up",
-            f"{len(lagging)} services, such as {lagging[0]}, run v{version}",
-            f"v{expected}",
+            f"{lagging[0]} runs v{version}"
+            + f", and {len(lagging) - 1} more lag" * (len(lagging) > 1),
+            f"every service runs v{expected}",
         )
     return None
 

@@ -43,6 +43,7 @@ check = questionnaire(
         "overlooks_running_process": "What status did Docker report for n1 in Experiment 2?",
         "overlooks_removed_volume": "In Experiment 3, where did the new container find its term, vote and log? Does that place still exist?",
     },
+    required="the fault that this command causes for the server",
     takeaway="No Docker command loses the page cache, so test power cuts in the simulator.",
 )
 

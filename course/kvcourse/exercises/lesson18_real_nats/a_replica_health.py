@@ -52,7 +52,7 @@ def check(replica_health: Any, _seeds: Iterable[int]) -> Verdict:
     case = wrong[0]
     raise Rejected(
         f"{case}: replica_health returned {short_repr(actual[case])}",
-        "(configured replicas, discard policy, healthy replicas)",
+        f"{expected[case]}: the configured replicas, the discard policy and the healthy replicas",
         hint=_diagnose(actual[case], expected[case], wrong),
         trace=[
             f"{case}; the STREAM.INFO reply:",

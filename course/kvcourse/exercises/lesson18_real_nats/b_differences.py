@@ -55,6 +55,7 @@ check = questionnaire(
         "overlooks_read_policy": "The partitioned server does this every time. What does kvcore's leader confirm before a get, and does nats-server?",
         "overlooks_randomness": "Run it twice on nats-server, and twice in the simulator with one seed. What differs?",
     },
+    required="why kvcore differs here, if it does",
     takeaway="A repeatable difference comes from a setting or from a different guarantee.",
     compare="Each line is a row of the table: `expectations(why=True)` has its cause in one sentence.",
 )  # fmt: skip

@@ -24,5 +24,6 @@ check = questionnaire(
         "miscounts": "Count.",
         "wrong_depth": "1?",
     },
+    required="whether the claim holds",
     takeaway="Each by a command.",
 )
