@@ -19,7 +19,7 @@ PAGES = sorted(
     for folder in ("", "course/**/", "docker/", "docs/**/", "scripts/**/", "tests/")
     for path in ROOT.glob(f"{folder}*.md")
 )
-SNIPPET = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[0]
+SNIPPET = re.findall(r"```python\n(.*?)```", (ROOT / "docs/clusters.md").read_text(), re.DOTALL)[0]
 
 
 @pytest.mark.parametrize("page", PAGES)

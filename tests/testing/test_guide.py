@@ -40,8 +40,3 @@ def test_every_example_runs_as_written(tmp_path, tmp_path_factory):
             run_command(environment, command, tmp_path)
             unused_files = {name for name in unused_files if name not in command}
     assert not unused_files
-
-
-def test_readme_example_is_from_the_guide():
-    readme = (ROOT / "README.md").read_text()
-    assert re.search(r"(@simulate.*?)```", readme, re.DOTALL)[1] in GUIDE
