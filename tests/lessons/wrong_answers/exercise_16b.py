@@ -50,7 +50,7 @@ class ConfigClientNeverReconnects(ConfigClientPolling):
 @wrong_answer(hint="follow_exits")
 class ConfigClientCrashesOnInvalidJson(ConfigClientPolling):
     def handle_entry(self, entry):
-        release = json.loads(entry.value)
+        release = json.loads(entry.value or b"")
         if not find_problems(release) and entry.revision >= self.disk.get("revision", 0):
             self.disk.update(release=release, revision=entry.revision, at=self.clock())
 
@@ -59,7 +59,7 @@ class ConfigClientCrashesOnInvalidJson(ConfigClientPolling):
 class ConfigClientSkipsValidation(ConfigClientPolling):
     def handle_entry(self, entry):
         with suppress(ValueError):
-            release = json.loads(entry.value)
+            release = json.loads(entry.value or b"")
             if entry.revision >= self.disk.get("revision", 0):
                 self.disk.update(release=release, revision=entry.revision, at=self.clock())
 
