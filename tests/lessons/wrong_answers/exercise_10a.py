@@ -103,3 +103,16 @@ async def work_with_repr(subscription, kv):
     async for message in fetch_forever(subscription):
         await kv.put(json.loads(message.data)["account"], str({"balance": 0}).encode())
         await message.ack()
+
+
+@wrong_answer(hint="credited_twice")
+async def work_with_recent_ids(subscription, kv):
+    async for message in fetch_forever(subscription):
+        number, payment = message.metadata.sequence.stream, json.loads(message.data)
+        entry = await kv.get(payment["account"])
+        account = {"seen": []} | json.loads(entry.value)
+        if number not in account["seen"]:
+            account["balance"] += payment["amount"]
+            account["seen"] = [*account["seen"][-99:], number]
+            await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
+        await message.ack()

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from contextlib import suppress
 
 from nats.errors import Error
 from nats.js.errors import KeyWrongLastSequenceError
@@ -143,12 +142,17 @@ async def publish_without_retry(kv, release, revision):
 
 
 @wrong_answer(hint="parses_rival_value")
-async def publish_parses_next_entry(kv, release, revision):
+async def publish_parses_next_entry_after_timeout(kv, release, revision):
     if errors := find_problems(release):
         raise ValueError(errors)
+    has_timed_out = False
     while True:
-        for entry in await entries_of(kv, KEY):
-            if entry.revision > revision:
-                return entry.revision if json.loads(entry.value) == release else None
-        with suppress(Error):
-            await kv.update(KEY, json.dumps(release).encode(), last=revision)
+        try:
+            return await kv.update(KEY, json.dumps(release).encode(), last=revision)
+        except KeyWrongLastSequenceError:
+            entry = next(e for e in await entries_of(kv, KEY) if e.revision > revision)
+            is_own = has_timed_out and entry.value and json.loads(entry.value) == release
+            return entry.revision if is_own else None
+        except Error:
+            has_timed_out = True
+            await asyncio.sleep(0.2)

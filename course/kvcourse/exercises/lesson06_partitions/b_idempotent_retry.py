@@ -58,7 +58,7 @@ class StoreOnceCall(Struct):
     @property
     def value(self) -> bytes:
         """A value that is unique to this call."""
-        return f"by {self.server}, {self.key}".encode()
+        return f"your-{self.key}".encode()
 
 
 @exercise(
@@ -99,15 +99,15 @@ async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tup
     scenario = await PartitionScenario.open(cluster)
     rng = Random(seed)
     calls = [
-        StoreOnceCall("n1", "alone"),
-        StoreOnceCall("n1", "rival"),
-        StoreOnceCall("n2", "beside"),
-        StoreOnceCall("n4", "across"),
+        StoreOnceCall("n1", "tea"),
+        StoreOnceCall("n1", "milk"),
+        StoreOnceCall("n2", "rice"),
+        StoreOnceCall("n4", "salt"),
     ]
     admin, rival = await scenario.connect("n4"), await scenario.connect("n3", timeout=0.1)
     handles = [await scenario.connect(call.server, timeout=TIMEOUT_SECONDS) for call in calls]
     for call in calls:
-        await scenario.put(admin, "keeper", f"first {call.key}".encode(), key=call.key)
+        await scenario.put(admin, "keeper", f"first-{call.key}".encode(), key=call.key)
         call.revision = scenario.history.operations[-1].revision
     inject_partition = _force_late_commit if seed % 2 == 0 else _isolate_leader
     work = [
@@ -116,10 +116,7 @@ async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tup
     ]
     await inject_partition(scenario, rival)
     await asyncio.gather(*work)
-    calls += [
-        await _race_with_rival(scenario, store_once, rival, key)
-        for key in ("overtaken", "replaced")
-    ]
+    calls += [await _race_with_rival(scenario, store_once, rival, key) for key in ("jam", "oil")]
     await asyncio.sleep(1)
     log = await scenario.read_log()
     for call in calls:
@@ -131,7 +128,7 @@ async def _isolate_leader(scenario: PartitionScenario, rival: KeyValue) -> None:
     """Isolate the leader and one follower while a rival writes on the majority side."""
     await scenario.cluster.partition(["n1", "n2"])
     await asyncio.sleep(2)
-    await asyncio.gather(*(_put_until_acked(scenario, rival, key) for key in ("rival", "beside")))
+    await asyncio.gather(*(_put_until_acked(scenario, rival, key) for key in ("milk", "rice")))
     await asyncio.sleep(1)
     await scenario.cluster.heal()
 
@@ -141,7 +138,7 @@ async def _force_late_commit(scenario: PartitionScenario, rival: KeyValue) -> No
     await scenario.cluster.partition(["n1"], ["n2", "n3"], ["n4", "n5"])
     await asyncio.sleep(2)
     await scenario.cluster.partition(["n1", "n2", "n3"], ["n4", "n5"])
-    await asyncio.gather(*(_put_until_acked(scenario, rival, key) for key in ("rival", "beside")))
+    await asyncio.gather(*(_put_until_acked(scenario, rival, key) for key in ("milk", "rice")))
     await asyncio.sleep(1)
     await scenario.cluster.heal()
 
@@ -151,7 +148,7 @@ async def _race_with_rival(
 ) -> StoreOnceCall:
     """Let a rival write just before the learner's first write arrives, on a healthy network.
 
-    For the key "replaced", the rival writes just after it, and the learner's ack arrives late.
+    For the key "oil", the rival writes just after it, and the learner's ack arrives late.
     """
     kv = await scenario.connect("n5", timeout=TIMEOUT_SECONDS)
     await _put_until_acked(scenario, rival, key)
@@ -164,7 +161,7 @@ async def _race_with_rival(
             if gate.has_request:
                 gate.deliver_next()
             await asyncio.sleep(_POLL_SECONDS)
-        if key == "replaced" and gate.has_request:
+        if key == "oil" and gate.has_request:
             connection.pause_reading()
             gate.deliver_next()
             await asyncio.sleep(TIMEOUT_SECONDS / 2)
@@ -178,7 +175,7 @@ async def _race_with_rival(
 async def _put_until_acked(scenario: PartitionScenario, kv: KeyValue, key: str) -> None:
     """Retry a rival's put, with a new value each time, until it is acked."""
     for number in range(100):
-        value = f"rival {len(scenario.history.operations)}.{number}".encode()
+        value = f"rival-{len(scenario.history.operations)}.{number}".encode()
         if await scenario.put(kv, "rival", value, key=key) == "acked":
             return
         await asyncio.sleep(0.03)
@@ -259,7 +256,6 @@ def _check_call(scenario: PartitionScenario, call: StoreOnceCall, log: list[Buck
                 for entry in log
                 if entry.key == call.key
             ),
-            *(line for violation in violations for line in str(violation).splitlines()),
         ],
         diagram=defer_strip(
             entries, f"The entries of the key {call.key!r} after the partition healed"

@@ -150,13 +150,14 @@ async def _check_case(
     if mistake is None:
         return
     observed, hint = mistake
-    required = "one put that restores the value, and its revision"
+    required = f"one put of {case.expected!r}, the last value, and its revision"
     if isinstance(case.expected, str):
         required = f"{case.expected!r}, without writing"
     entries = [build_strip_entry(e.revision, e.key, e.value, e.operation) for e in history]
     messages = [f"  #{e.revision:<3} {e.operation or 'PUT':<6} {e.value!r}" for e in history]
+    operations = ["put an empty value" if step == "put " else step for step in case.operations]
     trace = [
-        f"key {case.key!r}: {', '.join(case.operations) or 'never written'}; retained:",
+        f"key {case.key!r}: {', '.join(operations) or 'never written'}; retained:",
         *(messages or ["  nothing"]),
     ]
     raise Rejected(

@@ -1,7 +1,8 @@
 """Exercise 10a: a worker that credits each payment exactly once.
 
 Payments arrive in rounds, and the accounts are audited after each, which keeps traces short. The
-seed chooses the writes that get a fault. The last round follows a crash of the consumer's leader.
+seed chooses the writes that get a fault. One round is a burst, in which many payments
+overtake a redelivery. The last round follows a crash of the consumer's leader.
 """
 
 import asyncio
@@ -27,6 +28,7 @@ from kvcore.testing import ApplicationProcess, Scenario, find_failure, simulate
 ACCOUNTS = ("ann", "bo")
 ACK_WAIT_SECONDS = 2
 ROUNDS_COUNT = 6
+BURST_SIZES = (105, 125)  # more than a worker would keep in a list of recent IDs
 PAUSE_SECONDS = 3  # long enough for the other worker to handle the same message
 FAULT_WEIGHTS = {  # by the faults before and after a write
     ("", ""): 13,
@@ -37,7 +39,7 @@ FAULT_WEIGHTS = {  # by the faults before and after a write
     ("", "timeout"): 1,
 }
 RECOVERY_SECONDS = 90
-_MAX_DELIVERIES = 60  # per round
+_MAX_DELIVERIES = 15  # per payment
 _TRACE_LINES = 60
 _ROUND_MARK = "sends new payments"
 _EXACT_BALANCES = "each balance is the sum of its account's payments"
@@ -53,7 +55,7 @@ _EXACT_BALANCES = "each balance is the sum of its account's payments"
         'Loop forever, catching Error. Fetch one message with a timeout, and get its account. If the stream sequence is not in account.get("seen", []), add the amount and the sequence, and kv.update with last=entry.revision. Then ack.',
     ),
     wrong={
-        "credited_twice": "A payment was credited, but delivered again because its ack didn't arrive in time. What can the second worker read that tells it so, whenever the first one stopped? After a conflict or a timeout, do you check again?",
+        "credited_twice": "A payment was credited, but delivered again because its ack didn't arrive in time. What can the second worker read that tells it so, whenever the first one stopped? After a conflict or a timeout, do you check again? Can many other payments come in between?",
         "payment_lost": "A payment was acked but never credited. Can your worker stop between marking or acking it and crediting it? Does it ack after a failed write? Could it mistake a late redelivery, or an equal payment, for a duplicate?",
         "lost_update": "One write to the account undid another. Two workers can read the same balance. Which method writes only if the key hasn't changed since?",
         "never_acks": "The server still waits for acks. Does every path through your handler end with one, including the path for a duplicate?",
@@ -75,6 +77,8 @@ def check(run_worker: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
         nemesis = asyncio.create_task(workers.run_nemesis())
         for _ in range(ROUNDS_COUNT):
             await bank.run_round()
+        if count == 1:  # a burst costs as much CPU time as all other rounds
+            await bank.run_burst()
         await bank.crash_consumer_leader()
         await bank.run_round()
         nemesis.cancel()
@@ -97,6 +101,7 @@ class Workers:
     def __init__(self, sim: Scenario, run_worker: Callable[..., Any]) -> None:
         self.write_count = 0
         self.last_error = ""
+        self.scripted_faults: list[tuple[str, str]] | None = None  # replace the random ones
         self._sim = sim
         self._run_worker = run_worker
         self._rng = Random(f"{sim.seed}/faults")
@@ -152,6 +157,8 @@ class Workers:
     ) -> Any:
         write = f"{subject.removeprefix('$KV.accounts.')} = {short_repr(value, 70)}"
         [(before, after)] = self._rng.choices(list(FAULT_WEIGHTS), list(FAULT_WEIGHTS.values()))
+        if self.scripted_faults is not None:
+            before, after = self.scripted_faults.pop() if self.scripted_faults else ("", "")
         await self._inject(before, f"before it writes {write}")
         try:
             ack = await publish(subject, value, **options)
@@ -196,17 +203,23 @@ class Bank:
         config = ConsumerConfig(durable_name="billing", ack_wait=ACK_WAIT_SECONDS)
         await js.add_consumer("PAYMENTS", config)
 
-    async def run_round(self) -> None:
-        """Send four payments, and require that each is acked and credited once."""
+    async def run_burst(self) -> None:
+        """Send many payments to one account, and kill a worker after the first write."""
+        self._workers.scripted_faults = [("", "kill")]
+        await self.run_round(self._rng.randint(*BURST_SIZES), (self._rng.choice(ACCOUNTS),))
+        self._workers.scripted_faults = None
+
+    async def run_round(self, size: int = 4, accounts: tuple[str, ...] = ACCOUNTS) -> None:
+        """Send `size` payments, and require that each is acked and credited once."""
         self._sim.log(f"{_ROUND_MARK}; the balances so far: {self._totals}")
-        for _ in range(4):
+        for _ in range(size):
             # With only two amounts, equal payments are common.
-            name, amount = self._rng.choice(ACCOUNTS), self._rng.choice((7, 30))
+            name, amount = self._rng.choice(accounts), self._rng.choice((7, 30))
             self._totals[name] += amount
             await self._js.publish(
                 "payments", json.dumps({"account": name, "amount": amount}).encode()
             )
-        await self._wait_for_acks()
+        await self._wait_for_acks(size)
         await asyncio.sleep(PAUSE_SECONDS + 0.5)  # a paused worker may still write
         for name in ACCOUNTS:
             await self._audit_account(name)
@@ -218,14 +231,14 @@ class Bank:
         await self._sim.cluster.restart(leader)
         await asyncio.sleep(20)
 
-    async def _wait_for_acks(self) -> None:
+    async def _wait_for_acks(self, size: int) -> None:
         began, info = self._sim.time(), await self._js.consumer_info("PAYMENTS", "billing")
-        most_deliveries = info.delivered.consumer_seq + _MAX_DELIVERIES
+        most_deliveries = info.delivered.consumer_seq + size * _MAX_DELIVERIES
         while count := info.num_pending + info.num_ack_pending:
             waited = self._sim.time() - began
             is_redelivering = info.delivered.consumer_seq > most_deliveries
             if waited > RECOVERY_SECONDS or is_redelivering:
-                observed = f"after {waited:.0f} s, {count} of 4 payments are not acked"
+                observed = f"after {waited:.0f} s, {count} of {size} payments are not acked"
                 hint = "never_acks" if is_redelivering or not info.num_pending else "stops_fetching"
                 if self._workers.last_error and not self._workers.write_count:
                     observed += f", and every write has failed: {self._workers.last_error}"

@@ -24,7 +24,7 @@ from kvcourse.exercises.lesson14_leases.leadership_diagram import draw_leadershi
 
 SHRINK_RUNS = 8
 REQUIREMENTS = {
-    tests.TwoLeadersError: "a process runs the job only while it holds the lease",
+    tests.NoLeaseError: "a process runs the job only while it holds the lease",
     tests.NoLeaderError: "a healthy process takes over",
     tests.LostLeadershipError: "a healthy leader keeps its lease",
     tests.TokenError: "each new leader's token is a higher revision",

@@ -17,9 +17,9 @@ from kvcourse.exercises.lesson14_leases.election_tests import (
     ElectionError,
     ExitError,
     NoLeaderError,
+    NoLeaseError,
     RequestRateError,
     TokenError,
-    TwoLeadersError,
 )
 from kvcourse.exercises.lesson14_leases.job import STARTED
 from kvcourse.exercises.lesson14_leases.leadership_diagram import EXPIRED, RENEWED
@@ -134,6 +134,6 @@ def _diagnose_renewals(error: ElectionError, run: ScenarioResult, writes: Sequen
             for last, write in pairwise(own)
         )
         return "renews_with_old_revision" if is_rejected_in_time else "lease_lapses"
-    if not isinstance(error, TwoLeadersError):
+    if not isinstance(error, NoLeaseError):
         return ""
     return "ignores_rejection" if own[-1].outcome == "failed" else "ignores_timeout"

@@ -43,7 +43,7 @@ class ElectionError(AssertionError):
         self.process = process
 
 
-class TwoLeadersError(ElectionError):
+class NoLeaseError(ElectionError):
     """A process ran the job without a valid lease."""
 
 
@@ -155,7 +155,7 @@ class Election:
         leaders = [tenure for tenure in self.job.running if not self._was_just_paused(tenure)]
         if len(leaders) > 1:
             old, new, *_ = (t.process.name for t in sorted(leaders, key=self.job.tenures.index))
-            raise TwoLeadersError(f"{old} and {new} ran the job at the same time", old)
+            raise NoLeaseError(f"{old} and {new} ran the job at the same time", old)
 
     def _check_token(self, tenure: Tenure) -> None:
         name, token, newest = tenure.process.name, tenure.token, self._newest
@@ -231,9 +231,7 @@ async def partition_leader(election: Election, first: Tenure) -> None:
     await lease
     name = first.process.name
     if first in election.job.running:
-        raise TwoLeadersError(
-            f"{name} was partitioned, and ran the job after its lease expired", name
-        )
+        raise NoLeaseError(f"{name} was partitioned, and ran the job after its lease expired", name)
     second = await election.expect_leader(f"{name}'s lease expired")
     first.process.heal()  # its delayed requests arrive now
     await election.expect_stable(second, TTL_SECONDS)
@@ -259,7 +257,7 @@ async def lose_renewal(election: Election, first: Tenure) -> None:
     for _ in range(2 * TTL_SECONDS * _POLLS_PER_SECOND):
         await asyncio.sleep(1 / _POLLS_PER_SECOND)
         if lost and first in election.job.running and await election.is_released():
-            raise TwoLeadersError(f"{name} deleted its lease, and still ran the job", name)
+            raise NoLeaseError(f"{name} deleted its lease, and still ran the job", name)
     del client.request
     await election.expect_leader(f"{name}'s renewal was lost")
 

@@ -78,8 +78,9 @@ class _FaultyCluster(SimulatedCluster):
         self.is_wiped = False
         self.query_error: Exception | None = None
         self.mistake: Rejected | None = None
-        self._stall_seconds = rng.uniform(12, 20)
-        self._frozen_replicas: list[ReplicaStatus] | None = None
+        self._stall_seconds = rng.uniform(12, 20) if case == SLOW_COPY else rng.uniform(2, 5)
+        self._is_frozen = False
+        self._last_report: list[ReplicaStatus] = []
         self._queried = asyncio.Event()
         self._new: list[str] = []
         self._steps: list[str] = []
@@ -111,10 +112,11 @@ class _FaultyCluster(SimulatedCluster):
 
     async def replicas(self, bucket: str) -> list[ReplicaStatus]:
         await asyncio.sleep(_QUERY_SECONDS)
-        if self._frozen_replicas is not None:
-            return list(self._frozen_replicas)
+        if self._is_frozen:
+            return list(self._last_report)
         try:
-            return await super().replicas(bucket)
+            self._last_report = await super().replicas(bucket)
+            return list(self._last_report)
         except (NatsError, RuntimeError) as error:
             self.query_error = error
             raise
@@ -138,7 +140,7 @@ class _FaultyCluster(SimulatedCluster):
     def _check_shutdown(self, name: str | None) -> None:
         self._record(f"{name} is shut down")
         is_running = self.simulation.host(name).node is not None
-        if self._frozen_replicas is not None or (is_running and not self.has_new_voter()):
+        if self._is_frozen or (is_running and not self.has_new_voter()):
             self.reject(
                 f"{name} was shut down before a new server had a replica",
                 "three replicas at all times",
@@ -167,7 +169,7 @@ class _FaultyCluster(SimulatedCluster):
 
     async def _freeze(self) -> None:
         """Stop the servers and repeat their last report, so that an hour is cheap to simulate."""
-        self._frozen_replicas = await super().replicas(BUCKET)
+        self._is_frozen = True
         for server in self.servers:
             await super().crash(server.name)
 
@@ -192,7 +194,7 @@ async def _check_patience(cluster: _FaultyCluster, procedure: Any) -> None:
     call = asyncio.ensure_future(procedure(cluster, cluster.old, BUCKET))
     start = cluster.time()
     await asyncio.wait([call], timeout=_ENDLESS_SECONDS)
-    if call.done():
+    if call.done() and not cluster.has_new_voter():
         outcome = f"raised {type(call.exception()).__name__}" if call.exception() else "returned"
         observed = f"{outcome} after {cluster.time() - start:.0f} s"
         cluster.reject(observed, "it waits until the copy is done", "gives_up")

@@ -46,7 +46,7 @@ TIMEOUT_SECONDS = 0.5
 FAULT_SECONDS = 45.0
 INVALID_CONFIG = V2 | {"retries": 9}
 EARLIER_RELEASE = make_release(V1, by="setup 0")
-RIVAL_WRITES = ("wrote", "deleted the key", "put an invalid value")
+RIVAL_WRITES = ("wrote", "deleted the key", "put invalid JSON")
 REQUIRED = "stored once unless another operator wrote first, and a matching return value"
 
 
@@ -62,8 +62,9 @@ class PublishFixture(FrozenStruct):
         """Write one of `RIVAL_WRITES`, and then publish up to two releases on top of it."""
         if kind == "deleted the key":
             await self.rival.delete(KEY)
-        elif kind == "put an invalid value":
-            await self.rival.put(KEY, self.rng.choice([*draw_invalid_values(self.rng).values()]))
+        elif kind == "put invalid JSON":
+            mistake = self.rng.choice(("truncated JSON", "bytes that are not UTF-8"))
+            await self.rival.put(KEY, draw_invalid_values(self.rng)[mistake])
         for _ in range((kind == "wrote") + self.rng.randint(0, 2)):
             await self.rival.put(KEY, json.dumps(make_release(V2, by="rival")).encode())
 
@@ -76,8 +77,10 @@ async def _lose_ack(fixture: PublishFixture) -> None:
     await lose_next_ack(fixture.kv)
 
 
-async def _lose_request(fixture: PublishFixture) -> None:
+async def _lose_request(fixture: PublishFixture, rival_write: str) -> None:
     await lose_next_write(fixture.kv)
+    if rival_write:
+        await fixture.write_as_rival(rival_write)
 
 
 async def _lose_ack_then_overwrite(fixture: PublishFixture) -> None:
@@ -99,6 +102,7 @@ class PublishCase(FrozenStruct):
     fault: Callable[[PublishFixture], Awaitable[None]] = _inject_no_fault
     release: Release | None = None
     rival_write: str = ""
+    is_overtaken: bool = False  # `fault` lets another operator write first
 
 
 CASES = (
@@ -114,7 +118,15 @@ CASES = (
     PublishCase("a repeated release, and the ack is lost", _lose_ack, release=EARLIER_RELEASE),
     PublishCase("the ack is lost, and a rival writes on top", _lose_ack_then_overwrite),
     PublishCase("the server is paused for over 30 s", _pause_server),
-    PublishCase("the request is lost", _lose_request),
+    PublishCase("the request is lost", partial(_lose_request, rival_write="")),
+    *(
+        PublishCase(
+            f"the request is lost, and then another operator {kind}",
+            partial(_lose_request, rival_write=kind),
+            is_overtaken=True,
+        )
+        for kind in RIVAL_WRITES
+    ),
 )
 
 
@@ -178,7 +190,7 @@ async def _check_seed(cluster: BaseCluster, publish: Any, seed: int) -> None:
         hint = (
             _diagnose_invalid(call)
             if find_problems(release)
-            else _diagnose(call, is_late=bool(case.rival_write))
+            else _diagnose(call, is_late=bool(case.rival_write) or case.is_overtaken)
         )
         if hint:
             outcome = (

@@ -106,7 +106,7 @@ class ClientScenario:
         if not isinstance(age, int | float) or not minimum <= age <= maximum:
             raise Rejected(
                 f"age() returned {short_repr(round(age, 2) if isinstance(age, float) else age)}",
-                f"{minimum:g} to {maximum:g} s",
+                f"{minimum:g} to {maximum:g} s, the time since a server last confirmed this release",
                 hint=hint,
             )
 
@@ -205,7 +205,7 @@ async def _serve_stale_reads(scenario: ClientScenario) -> None:
     await scenario.publish(make_release(V1, by="bo"))
     await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
-    scenario.step("it restarts again, and reaches n3, which has an older release")
+    scenario.step("the service restarts again, and reaches n3, which has an older release")
     scenario.service.next_bucket = stale_kv
     await scenario.service.restart()
     scenario.expect_release("release_not_persisted")
@@ -213,7 +213,7 @@ async def _serve_stale_reads(scenario: ClientScenario) -> None:
     scenario.expect_release("applies_stale_release")
     scenario.expect_age("age_reset_by_stale_reply", UPDATE_SECONDS - 0.5, 3 * UPDATE_SECONDS)
     # A watch cannot start on n3, so a client that watches first has not read from it yet.
-    scenario.step("it restarts again; watches reach n1, but n3 answers gets")
+    scenario.step("the service restarts again; watches reach n1, but n3 answers gets")
     current_kv.get = stale_kv.get
     scenario.service.next_bucket = current_kv
     await scenario.service.restart()

@@ -86,7 +86,11 @@ SCENARIOS = (
     ),
     RolloutScenario("cy promotes v2 during the last stage", ((0, "ann", V2),), (BUSY,), rival=V2),
     RolloutScenario(
-        "a service fails a stage later", ((0, "ann", V2),), (ROLLED_BACK,), 1, fails_late=True
+        "a service passes its stage, and turns unhealthy during the next",
+        ((0, "ann", V2),),
+        (ROLLED_BACK,),
+        1,
+        fails_late=True,
     ),
 )
 
@@ -161,7 +165,11 @@ async def _check_seed(
         _diagnose(scenario, results, unhealthy, releases) if is_history_intact else "erases_history"
     )
     hint = hint or ("advances_too_early" if _advanced_too_early(log) else "")
-    required = f"{' and '.join(scenario.outcomes)}; at most {scenario.unhealthy} unhealthy; all converge on one version"
+    required = " and ".join(map(repr, scenario.outcomes)) + ", and one stable version in the end"
+    if unhealthy > scenario.unhealthy:
+        required = f"at most {scenario.unhealthy} unhealthy at once"
+    elif hint == "advances_too_early":
+        required = f"each stage lasts until its services are no longer new, {BAKE_SECONDS:g} s"
     if not hint and not scenario.silent and _recovered_too_late(fleet):
         hint, required = "rolls_back_late", "a rollback within 5 s of the first unhealthy report"
     if not hint:
