@@ -86,7 +86,7 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
     folder.mkdir(parents=True, exist_ok=True)
     copied_hashes = _read_manifest(folder)
     messages = []
-    for source in _list_learner_files(course):
+    for source in list_learner_files(course):
         name = source.relative_to(course).as_posix()
         target = folder / name
         if target.exists() and not target.stat().st_size and source in notebooks(course):
@@ -100,7 +100,7 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
             messages.append(message)
         copied_hashes[name] = _hash_content(source)
     if copied_hashes != _read_manifest(folder):
-        _write_atomically(folder / MANIFEST, json.dumps(copied_hashes, indent=1).encode())
+        write_atomically(folder / MANIFEST, json.dumps(copied_hashes, indent=1).encode())
     return messages
 
 
@@ -119,7 +119,28 @@ def move_to_backup(file: Path) -> Path:
     return file.rename(next(path for path in candidates if not path.exists()))
 
 
-def _list_learner_files(course: Path) -> list[Path]:
+def write_atomically(target: Path, content: bytes, *, back_up: bool = False) -> Path | None:
+    """Replace a file only once its new content is complete.
+
+    Returns:
+        With `back_up`, the path of the previous version, if there was one and it differs.
+
+    Raises:
+        OSError: The file cannot be written. Its previous content is intact.
+    """
+    temporary = target.with_name(f".{target.name}.part")
+    try:
+        temporary.write_bytes(content)
+        differs = back_up and target.exists() and target.read_bytes() != content
+        backup = move_to_backup(target) if differs else None
+        temporary.replace(target)
+    finally:
+        temporary.unlink(missing_ok=True)
+    return backup
+
+
+def list_learner_files(course: Path) -> list[Path]:
+    """Return the files that `copy_lessons` copies."""
     fleet_example = [path for path in sorted(course.glob("examples/fleet/*")) if path.is_file()]
     pages = [path for name in (START_PAGE, ANIMATION, GLOSSARY) for path in course.glob(name)]
     return [*notebooks(course), *pages, *fleet_example]
@@ -175,13 +196,4 @@ def _copy_without_outputs(source: Path, target: Path) -> None:
                 cell["outputs"], cell["execution_count"] = [], None
         content = json.dumps(notebook, indent=1, ensure_ascii=False).encode() + b"\n"
     target.parent.mkdir(parents=True, exist_ok=True)
-    _write_atomically(target, content)
-
-
-def _write_atomically(target: Path, content: bytes) -> None:
-    temporary = target.with_name(f".{target.name}.part")
-    try:
-        temporary.write_bytes(content)
-        temporary.replace(target)
-    finally:
-        temporary.unlink(missing_ok=True)
+    write_atomically(target, content)

@@ -19,7 +19,7 @@ from typing import Any
 import nbformat
 from nbclient import NotebookClient
 
-from kvcore.lessons import notebooks, number
+from kvcore.lessons import notebooks, number, write_atomically
 
 KEEP_CELL = {"tags", "editable", "deletable"}
 
@@ -92,7 +92,7 @@ def execute(notebook: nbformat.NotebookNode, folder: Path) -> None:
 def run(path: Path) -> None:
     notebook = nbformat.read(path, as_version=4)
     execute(notebook, path.parent)
-    nbformat.write(clean(notebook), path)
+    write_atomically(path, f"{nbformat.writes(clean(notebook))}\n".encode())
     print(f"{path.name}: {sum(bool(c.get('outputs')) for c in notebook.cells)} outputs stored")
 
 

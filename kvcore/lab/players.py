@@ -10,6 +10,7 @@ from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.diagrams.servers import group_name, server_cards
+from kvcore.lessons import write_atomically
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.player.events import EventReader
 from kvcore.player.page import render_page
@@ -42,7 +43,7 @@ class ClusterPlayer:
             title
             or f"A cluster of {len(self._cluster.servers)}, seed {self._cluster.simulation.seed}"
         )
-        Path(path).write_text(render_page(self._reader.recording.part(), title), "utf-8")
+        write_atomically(Path(path), render_page(self._reader.recording.part(), title).encode())
 
     def __repr__(self) -> str:
         """Format the latest state of the displayed Raft group as a table."""
@@ -78,7 +79,7 @@ class RunPlayer:
     def save(self, path: str | Path, title: str = "") -> None:
         """Save the run as a standalone HTML page."""
         title = title or self._title
-        Path(path).write_text(render_page(self._recording.part(), title), "utf-8")
+        write_atomically(Path(path), render_page(self._recording.part(), title).encode())
 
     def __repr__(self) -> str:
         """Format the run's result, followed by a table of the final state."""

@@ -6,7 +6,7 @@ the lessons to, in `work/` for other notebooks in a checkout, and otherwise besi
 `KVCOURSE_PROGRESS` names another file; the value `off` keeps everything in memory.
 
 The file is reread before each change and replaced atomically, so that two lessons can be open at
-once. A corrupt file is renamed to `.progress.json.broken`. If a write fails, for example on a full
+once. An unreadable file is renamed to `.progress.old-1.json`. If a write fails, as on a full
 disk, the data stays in memory until a later write succeeds or the kernel exits.
 
 Format: {"version": 1, "exercises": {"02a": {"attempts": 2, "hint": 1, "passed": "2026-…Z"}},
@@ -25,7 +25,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from kvcore.cluster.notebook import running_ipython
-from kvcore.lessons import EXTRAS, MANIFEST
+from kvcore.lessons import EXTRAS, MANIFEST, move_to_backup
 
 VERSION = 1
 TRIES_COUNT = 3  # attempts after which `reveal` shows the solutions
@@ -219,14 +219,15 @@ def _load() -> dict[str, object]:
         return _memory
     try:
         data = json.loads(file.read_text(encoding="utf-8"))
-    except OSError:
+    except FileNotFoundError:
         return {"version": VERSION}
-    except ValueError:
+    except (OSError, ValueError):
         data = None
     if isinstance(data, dict) and data.get("version") == VERSION:
         return data
     with contextlib.suppress(OSError):
-        file.replace(file.with_name(file.name + ".broken"))
+        if file.is_file():
+            move_to_backup(file)
     return {"version": VERSION}
 
 

@@ -1,12 +1,13 @@
 """Move a learner's notebooks and progress between browsers or machines as a ZIP archive."""
 
+import io
 import json
 import zipfile
 from pathlib import Path
 
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
-from kvcore.lessons import EXTRAS, move_to_backup
+from kvcore.lessons import EXTRAS, write_atomically
 
 ARCHIVE = "work.zip"
 _PROGRESS = "progress.json"
@@ -15,6 +16,9 @@ _PROGRESS = "progress.json"
 def pack_work(archive: str = ARCHIVE) -> None:
     """Save your notebooks, Python files and progress to a ZIP archive beside the lessons.
 
+    Raises:
+        OSError: The archive cannot be written. An earlier one is left intact.
+
     Example:
         >>> pack_work()  # writes work.zip
     """
@@ -22,10 +26,12 @@ def pack_work(archive: str = ARCHIVE) -> None:
     paths = sorted([*folder.glob("*"), *folder.glob(f"{EXTRAS}/*")])
     files = [path for path in paths if _is_work(path.relative_to(folder).as_posix())]
     notebooks = [path for path in files if path.suffix == ".ipynb"]
-    with zipfile.ZipFile(folder / archive, "w", zipfile.ZIP_DEFLATED) as packed:
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as packed:
         for path in files:
             packed.write(path, path.relative_to(folder))
         packed.writestr(_PROGRESS, json.dumps(progress_file.export_progress()))
+    write_atomically(folder / archive, content.getvalue())
     print_message(
         f"{archive}: {len(notebooks)} notebooks as last saved, and your progress. It is beside the "
         "lessons in the file browser. To continue elsewhere, upload it to the same place and run: "
@@ -60,12 +66,9 @@ def _is_work(name: str) -> bool:
 
 
 def _restore_file(path: Path, text: bytes) -> None:
-    if path.exists():
-        if path.read_bytes() == text:
-            return
-        backup = move_to_backup(path)
-        print_message(f"{path.name}: replaced; the previous version is {backup.name}")
-    else:
-        print_message(f"{path.name}: added")
+    is_new = not path.exists()
     path.parent.mkdir(exist_ok=True)
-    path.write_bytes(text)
+    if backup := write_atomically(path, text, back_up=True):
+        print_message(f"{path.name}: replaced; the previous version is {backup.name}")
+    elif is_new:
+        print_message(f"{path.name}: added")

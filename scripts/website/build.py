@@ -20,6 +20,8 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--play", nargs="*", metavar="LESSON", help="run these; all by default")
     args = parser.parse_args()
+    if any(args.folder.glob("*")) and not (args.folder / "live").is_dir():
+        parser.error(f"{args.folder} would be deleted, but it is not an earlier build of the site")
     shutil.rmtree(args.folder, ignore_errors=True)
     live.build(args.folder.resolve() / "live")
     prefetch = [f"live/{path}" for path in live.list_startup_files(args.folder / "live")]

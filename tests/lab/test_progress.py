@@ -62,7 +62,7 @@ def test_corrupt_file_is_backed_up_and_reset(file, damage):
     assert progress_file.exercise("01a").attempts == 0
     progress_file.add_attempt("01a", passed=False)
     assert progress_file.exercise("01a").attempts == 1
-    assert file.with_name(".progress.json.broken").read_text() == damage
+    assert file.with_suffix(".old-1.json").read_text() == damage
 
 
 def test_ignores_values_of_wrong_type(file):

@@ -1,5 +1,7 @@
 """Exporting and importing a learner's notebooks and progress without data loss."""
 
+from pathlib import Path
+
 import pytest
 
 from kvcore.lab import pack_work, progress_file, unpack_work
@@ -88,3 +90,18 @@ def test_unpack_keeps_best_progress(places):
     assert progress_file.score("b5").best == 12
     assert progress_file.exercise("02a").passed
     assert progress_file.exercise("02b").passed
+
+
+def test_full_disk_leaves_the_previous_archive_intact(places, monkeypatch):
+    def write_half(path, content):
+        with path.open("wb") as file:
+            file.write(content[: len(content) // 2])
+        raise OSError("No space left on device")
+
+    work = places("machine")
+    pack_work()
+    before = {path: path.read_bytes() for path in work.iterdir()}
+    monkeypatch.setattr(Path, "write_bytes", write_half)
+    with pytest.raises(OSError, match="No space"):
+        pack_work()
+    assert {path: path.read_bytes() for path in work.iterdir()} == before

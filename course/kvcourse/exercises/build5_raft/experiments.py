@@ -6,6 +6,7 @@ from tempfile import mkdtemp
 
 from kvcore.lab import progress_file
 from kvcore.lab.predictions import ExpectedOutcome
+from kvcore.lessons import write_atomically
 from kvcore.limits import Nanos
 from kvcore.raft.custom import RequestVote, VoteReply
 from kvcore.verify.fault_run import FaultRunResult
@@ -36,7 +37,7 @@ def save_class(consensus: type, name: str = "my_raft.py") -> str:
     cell = "".join(linecache.getlines(methods[0].__code__.co_filename))
     progress_path = progress_file.path()
     file = (progress_path.parent if progress_path else Path(mkdtemp())) / name
-    file.write_text(_IMPORTS + cell, encoding="utf-8")
+    write_atomically(file, (_IMPORTS + cell).encode(), back_up=True)  # it may have been edited
     return f"{file}:{consensus.__name__}"
 
 
