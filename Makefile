@@ -42,7 +42,7 @@ help:
 	@echo "make lab                open the course in JupyterLab (WORK=your/folder, LAB_ARGS=--port=9999)"
 	@echo "make fresh LESSON=01    reset a lesson and keep a backup of your copy"
 	@echo "make handout            build the lessons for a class, without outputs, in build/handout"
-	@echo "make grade LESSON=03    grade submissions/ into grades.csv (options: GRADE_ARGS=--help)"
+	@echo "make grade LESSON=03    grade submissions/ into grades.csv; read docs/grading.md first"
 	@echo "make test               run the fast tests, 3-5 minutes (LESSON=05: one lesson)"
 	@echo "make test-slow          run the other tests of a CI run, about 25 minutes on two cores;"
 	@echo "                        uses nats-server, Docker, Node and Chromium if available"

@@ -25,6 +25,7 @@ SignalHandler: TypeAlias = Callable[[int, FrameType | None], object]
 _OPEN_MAX = 10_240  # the most that macOS accepts, although it reports no limit
 _SELECT_MAX = 500  # on Windows, select() takes at most 512 sockets
 _PR_SET_PDEATHSIG = 1  # linux/prctl.h
+_PR_SET_CHILD_SUBREAPER = 36
 _WAKE_SECONDS = 0.2
 _SUSPEND_SECONDS = 10.0
 _CLOCK_ID = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", 0))
@@ -56,6 +57,14 @@ def die_with_parent() -> None:
         import ctypes
 
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+
+
+def adopt_orphans() -> None:
+    """On Linux, become the parent of each descendant whose own parent exits."""
+    if sys.platform == "linux":
+        import ctypes
+
+        ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
 def wait_until_suspended(pid: int) -> None:

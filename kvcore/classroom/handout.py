@@ -6,7 +6,7 @@ from pathlib import Path
 from kvcore.lessons import copy_lessons, number
 
 _WORKFLOW_TEMPLATE = Path(__file__).with_name("workflow.yml")
-_IGNORED_FILES = (".ipynb_checkpoints/", ".progress.json", "__pycache__/", "grades.csv")
+_IGNORED_FILES = (".ipynb_checkpoints/", ".progress.json", "__pycache__/", "grades*.csv")
 
 
 def build_handout(folder: Path, graded_lessons: Sequence[Path]) -> None:

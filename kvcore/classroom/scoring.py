@@ -11,11 +11,24 @@ import os
 import sys
 from collections.abc import Mapping
 
+import msgspec
+
 import kvcore.lab
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import Exercise, get, grade
 from kvcore.lab.checks.exercise_modules import import_exercise
 from kvcore.lab.checks.feedback import VerdictStatus
+
+USES_SOLUTIONS = "uses solutions"
+
+
+class ScoreNotes(msgspec.Struct):
+    """The best answer to an exercise so far, and the reasons to review any of its answers."""
+
+    score: float = 0.0
+    is_attempted: bool = False
+    verdict: str = ""
+    problems: set[str] = set()
 
 
 class InconclusiveCheckError(Exception):
@@ -26,6 +39,7 @@ class AnswerScorer:
     """Scores a notebook's answers, and replaces its `check` and `use`."""
 
     def __init__(self, exercise_ids: list[str], extra_seeds: list[int], student: str) -> None:
+        self.notes = {key: ScoreNotes() for key in exercise_ids}
         self._extra_seeds = extra_seeds
         self._student = student
         self._pending: dict[str, list[tuple[object, ...]]] = {key: [] for key in exercise_ids}
@@ -71,25 +85,39 @@ class AnswerScorer:
         if _are_identical(answers, self._passing.get(task.id, ())):
             return 1.0
         if any(map(_is_course_code, answers)):
-            print(f"{task.id}: no credit for the course's own code")
-            return 0.0
-        os.environ["KVCOURSE_STUDENT"] = self._student  # the notebook may have changed it
+            return self._withhold_credit(task, "No credit for the course's own code.")
+        claimed = os.environ.get("KVCOURSE_STUDENT", "").strip()
+        if claimed.casefold() != self._student.strip().casefold():
+            self._get_notes(task).problems.add(f"different ID ({claimed[:60]})")
+        os.environ["KVCOURSE_STUDENT"] = self._student
         self._called_references.clear()
         # The default seeds always run, because they are known to expose the common mistakes.
         seeds = dict.fromkeys([*range(1, task.seeds + 1), *self._extra_seeds])
         result = grade(task.id, tuple(map(_fill_unanswered, answers)), seeds)
         # A later exercise's reference may solve this one too. Earlier ones may be built upon.
         if any(called >= task.id for called in self._called_references):
-            print(f"{task.id}: no credit for an answer that calls the reference solution")
-            return 0.0
-        print(result.text)
-        if result:
-            self._passing[task.id] = answers
-            return 1.0
+            return self._withhold_credit(task, "No credit for calling the reference solution.")
         if result.verdict.status is VerdictStatus.UNKNOWN:
             return None
+        if result:
+            self._passing[task.id] = answers
         passed_count, total_count = result.verdict.score or (0, 1)
-        return min(passed_count, total_count - 1) / total_count
+        value = 1.0 if result else min(passed_count, total_count - 1) / total_count
+        is_attempted = result.verdict.status is not VerdictStatus.NOT_ATTEMPTED
+        return self._record(task, value, result.text, is_attempted=is_attempted)
+
+    def _get_notes(self, task: Exercise) -> ScoreNotes:
+        return self.notes.setdefault(task.id, ScoreNotes())  # `use` may name another lesson's
+
+    def _withhold_credit(self, task: Exercise, reason: str) -> float:
+        self._get_notes(task).problems.add(USES_SOLUTIONS)
+        return self._record(task, 0.0, reason, is_attempted=True)
+
+    def _record(self, task: Exercise, value: float, verdict: str, *, is_attempted: bool) -> float:
+        notes = self._get_notes(task)
+        if (value, is_attempted) >= (notes.score, notes.is_attempted):
+            notes.score, notes.is_attempted, notes.verdict = value, is_attempted, verdict
+        return value
 
     def _load_traced_reference(self, task: Exercise) -> list[object]:
         source, file = right_answers(task.id)[0].source, f"<reference of {task.id}>"
@@ -141,15 +169,21 @@ def install(exercise_ids: list[str], extra_seeds: list[int], student: str) -> No
         vars(module).update(check=_scorer.check, use=_scorer.use)
 
 
-class _ScoreText(str):
-    """A score that IPython shows verbatim. A float would be rounded by `%precision`."""
+class _ScoreOutput:
+    """A score as text, which `%precision` cannot round, with its notes as JSON."""
 
-    __slots__ = ()
-    __repr__ = str.__str__
+    def __init__(self, notes: ScoreNotes) -> None:
+        self._notes = notes
+
+    def __repr__(self) -> str:
+        return f"{self._notes.score:.6f}"
+
+    def _repr_json_(self) -> object:
+        return msgspec.to_builtins(self._notes)
 
 
 def score(exercise_id: str) -> None:
-    """Show the notebook's current score for an exercise, from 0 to 1, as the cell's result."""
-    value = _scorer.score(exercise_id, vars(sys.modules["__main__"]))
+    """Show the notebook's best score for an exercise, from 0 to 1, as the cell's result."""
+    _scorer.score(exercise_id, vars(sys.modules["__main__"]))
     # The notebook may have turned off the display of a cell's last expression.
-    sys.displayhook(_ScoreText(f"{value:.6f}"))
+    sys.displayhook(_ScoreOutput(_scorer.notes[exercise_id]))

@@ -1,99 +1,297 @@
-"""Read submissions: one folder or ZIP archive per student."""
+"""Read submissions: folders, ZIP archives, and the downloads of Canvas and Moodle.
 
-import json
-import lzma
+Every file ends up graded, recognized as a part of the course, or named in a status. This code runs
+outside any time limit, so its work must be linear in the size of a submission.
+"""
+
+import io
+import re
 import zipfile
 import zlib
-from collections.abc import Callable, Iterable
-from pathlib import Path, PurePath
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, suppress
+from functools import cache, partial
+from pathlib import Path, PurePosixPath
 from typing import IO
 
-from kvcore.lab.work_archive import ARCHIVE
+import msgspec
+
+from kvcore.lab.checks.exercise import get
+from kvcore.lab.checks.exercise_modules import list_exercise_ids
+from kvcore.lessons import COURSE, list_learner_files, number
 from kvcore.structs import FrozenStruct
 
 MAX_SUBMISSION_BYTES = 100_000_000
-# zipfile raises RuntimeError for encrypted archives and unsupported compression methods.
-_READ_ERRORS = (OSError, EOFError, RuntimeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
+_MAX_SOURCE_CHARACTERS = 10_000_000
+_MAX_FILES = 2_000
+_MAX_FOLDER_DEPTH = 20
+_MAX_ARCHIVE_DEPTH = 3
+# zipfile raises RuntimeError for encrypted archives, and msgspec for deep nesting.
+_READ_ERRORS = (
+    *(OSError, EOFError, RuntimeError, ValueError, OverflowError),
+    *(zipfile.BadZipFile, zlib.error, msgspec.DecodeError),
+)
+# Each matches the student's name, a number that tells namesakes apart, and the original file name.
+_MOODLE_NAME = re.compile(r"(.{1,200}?)_(\d+)_assignsubmission_[a-z]+_?(.*)")
+_CANVAS_NAME = re.compile(r"([^_]+)_(?:(?:LATE|late)_)?(\d+)_\d+_(.+)")
+_SYSTEM_FILE = re.compile(
+    r"\._|\.git|\.DS_Store|\.ipynb_checkpoints|__MACOSX|__pycache__|Thumbs\.db|desktop\.ini"
+)
+_GENERATED_FILE = re.compile(r"progress\.json|my_raft(\.old-\d+)?\.py")  # by the lessons
 
 
-class SubmissionError(Exception):
-    """A notebook cannot be graded. The message is its status in the CSV."""
+class SubmittedFile(FrozenStruct):
+    """A file in a folder or an archive. `open` is None for one that must not be read."""
+
+    path: PurePosixPath
+    open: Callable[[], IO[bytes]] | None
+
+
+class SubmittedCell(FrozenStruct):
+    """A notebook cell. Outputs, IDs and metadata never affect a grade."""
+
+    is_code: bool
+    source: str
 
 
 class SubmittedLesson(FrozenStruct):
-    """The code cells of a notebook, and the Python files beside it by file name."""
+    """A student's work on one lesson.
 
-    cells: list[str]
-    modules: dict[str, bytes]
+    Attributes:
+        cells: The notebook's cells, or None if there is no notebook.
+        modules: The Python files in and below its folder, by relative path.
+        imported: The paths of the modules that the code seems to import.
+        unused: The other files that seem to contain answers to this lesson.
+    """
+
+    cells: list[SubmittedCell] | None
+    modules: dict[str, str]
+    imported: list[str]
+    unused: list[str]
 
 
-def list_submissions(folder: Path) -> list[tuple[str, Path]]:
-    """Return the student ID and path of each visible subfolder and ZIP archive."""
-    return [
-        (path.name if path.is_dir() else path.stem, path)
-        for path in sorted(folder.iterdir())
-        if not _is_hidden(path.name) and (path.is_dir() or path.suffix.lower() == ".zip")
-    ]
+class _StoredCell(FrozenStruct):
+    cell_type: str
+    source: str | list[str]
 
 
-def read_lesson(submission: Path, notebook_name: str) -> SubmittedLesson:
-    """Read a notebook from a ZIP archive, from a folder, or else from the folder's `work.zip`.
+class _StoredNotebook(FrozenStruct):
+    cells: list[_StoredCell]
+
+
+def parse_cells(notebook: bytes) -> list[SubmittedCell]:
+    """Return a notebook's cells. Raises ValueError or `msgspec.DecodeError` if it is corrupt."""
+    stored = msgspec.json.decode(notebook.decode("utf-8-sig"), type=_StoredNotebook)
+    return [SubmittedCell(cell.cell_type == "code", "".join(cell.source)) for cell in stored.cells]
+
+
+def list_lesson_exercises(lesson: Path) -> list[str]:
+    """Return the IDs of a lesson's exercises, in order."""
+    return [key for key in list_exercise_ids() if key.startswith(number(lesson))]
+
+
+def list_files(path: Path) -> list[SubmittedFile]:
+    """Return a file, or the files below a folder, with paths that start with its name."""
+    files = list(_walk(path.resolve(), PurePosixPath(_decode_name(path.name))))
+    return files or [SubmittedFile(PurePosixPath(_decode_name(path.name), ".empty"), None)]
+
+
+def _walk(path: Path, name: PurePosixPath) -> Iterator[SubmittedFile]:
+    try:
+        # A link could lead to a classmate's work, and a named pipe would block forever.
+        if path.is_symlink() or len(name.parts) > _MAX_FOLDER_DEPTH:
+            yield SubmittedFile(name, None)
+        elif path.is_file():
+            yield SubmittedFile(name, partial(path.open, "rb"))
+        else:
+            for child in sorted(path.iterdir()):
+                if not _is_hidden(child.name):
+                    yield from _walk(child, name / _decode_name(child.name))
+    except OSError:
+        yield SubmittedFile(name, None)
+
+
+def _decode_name(name: str) -> str:
+    return name.encode(errors="replace").decode()  # a name that isn't UTF-8 has lone surrogates
+
+
+def list_submissions(path: Path, stack: ExitStack) -> list[tuple[str, list[SubmittedFile]]]:
+    """Return each student's name and files, from a folder or a platform's ZIP archive.
+
+    Args:
+        path: The class's submissions. It may also be a folder that holds only the download.
+        stack: Keeps the archive open while the files are in use.
 
     Raises:
-        SubmissionError: The notebook is missing, ambiguous, too large or unreadable.
+        OSError, zipfile.BadZipFile: `path` cannot be read.
     """
-    try:
-        if submission.is_dir():
-            names = [
-                path.relative_to(submission).as_posix()
-                for path in submission.rglob("*")
-                if path.is_file() and not path.is_symlink()
-            ]
-            if _find_files(names, notebook_name) or ARCHIVE not in names:
-                return _read_files(
-                    names, lambda name: (submission / name).open("rb"), notebook_name
-                )
-        with zipfile.ZipFile(
-            submission / ARCHIVE if submission.is_dir() else submission
-        ) as archive:
-            # Windows PowerShell 5 separates folders with backslashes.
-            members = {name.replace("\\", "/"): name for name in archive.namelist()}
-            return _read_files(
-                list(members), lambda name: archive.open(members[name]), notebook_name
-            )
-    except (*_READ_ERRORS, ValueError, KeyError, TypeError) as error:
-        raise SubmissionError("unreadable") from error
+    if path.is_dir():
+        files = [file for entry in sorted(path.iterdir()) for file in list_files(entry)]
+    else:
+        files = list(_list_members(stack.enter_context(zipfile.ZipFile(path)), PurePosixPath()))
+    files = _unwrap_download([file for file in files if not _is_system_file(file)], stack)
+    students: dict[tuple[str, str], list[SubmittedFile]] = {}
+    for file in files:
+        entry, *rest = file.path.parts
+        if match := _match_platform_name(entry):
+            renamed = SubmittedFile(PurePosixPath(match[3], *rest), file.open)
+            students.setdefault((match[1], match[2]), []).append(renamed)
+        else:
+            name = entry if rest else PurePosixPath(entry).stem.removesuffix(".tar")
+            students.setdefault((name, entry), []).append(file)
+    return [(name, files) for (name, _), files in students.items()]
 
 
-def parse_code_cells(notebook: bytes) -> list[str]:
-    """Return the source of each code cell. Outputs, IDs and metadata never affect a grade."""
-    cells = json.loads(notebook)["cells"]
-    sources = ["".join(cell["source"]) for cell in cells if cell["cell_type"] == "code"]
-    # JSON allows lone surrogates, which cannot be sent to a kernel.
-    return [source.encode(errors="replace").decode() for source in sources]
+def _unwrap_download(files: list[SubmittedFile], stack: ExitStack) -> list[SubmittedFile]:
+    """If the only entry is a platform's archive, or the folder from it, return its contents."""
+    entries = {file.path.parts[0] for file in files}
+    if len(entries) != 1 or _match_platform_name(*entries):
+        return files
+    inner = [SubmittedFile(PurePosixPath(*file.path.parts[1:]), file.open) for file in files]
+    if not inner[0].path.parts and inner[0].open:
+        with suppress(*_READ_ERRORS):  # one student's file, which gets its own row
+            archive = zipfile.ZipFile(stack.enter_context(inner[0].open()))
+            members = _list_members(archive, PurePosixPath())
+            inner = [file for file in members if not _is_system_file(file)]
+    names = [file.path.parts[0] for file in inner if file.path.parts]
+    return inner if any(map(_match_platform_name, names)) else files
+
+
+def _match_platform_name(name: str) -> re.Match[str] | None:
+    return _MOODLE_NAME.fullmatch(name) or _CANVAS_NAME.fullmatch(name)
+
+
+def _is_system_file(file: SubmittedFile) -> bool:
+    return bool(_SYSTEM_FILE.match(file.path.parts[0]))
 
 
 def _is_hidden(name: str) -> bool:
-    return any(part.startswith((".", "__MACOSX")) for part in PurePath(name).parts)
+    return name.startswith(".") or bool(_SYSTEM_FILE.match(name))
 
 
-def _find_files(names: Iterable[str], pattern: str) -> list[str]:
-    return [name for name in names if PurePath(name).match(pattern) and not _is_hidden(name)]
+def _list_members(archive: zipfile.ZipFile, prefix: PurePosixPath) -> Iterator[SubmittedFile]:
+    for member in archive.infolist():
+        name = member.filename.replace("\\", "/").lstrip("/")  # PowerShell 5 writes backslashes
+        if not name.endswith("/") and PurePosixPath(name).parts:
+            # With other methods, zipfile doesn't limit how much it decompresses at once.
+            is_safe = member.compress_type in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
+            yield SubmittedFile(prefix / name, partial(archive.open, member) if is_safe else None)
 
 
-def _read_files(
-    names: list[str], open_file: Callable[[str], IO[bytes]], notebook_name: str
-) -> SubmittedLesson:
-    notebooks = [notebook_name] if notebook_name in names else _find_files(names, notebook_name)
-    if len(notebooks) != 1:
-        raise SubmissionError("ambiguous" if notebooks else "missing")
-    folder = PurePath(notebooks[0]).parent
-    modules = [name for name in _find_files(names, "*.py") if PurePath(name).parent == folder]
-    contents, remaining = {}, MAX_SUBMISSION_BYTES
-    for name in (*notebooks, *modules):
-        with open_file(name) as file:
-            contents[PurePath(name).name] = content = file.read(remaining + 1)
-        remaining -= len(content)
-        if remaining < 0:
-            raise SubmissionError("too large")
-    return SubmittedLesson(parse_code_cells(contents.pop(notebook_name)), contents)
+class Submission:
+    """One student's notebooks and Python files, including those inside ZIP archives.
+
+    Attributes:
+        unreadable: The paths of files that are corrupt, or of a type that the grader cannot use.
+    """
+
+    def __init__(self, files: Iterable[SubmittedFile]) -> None:
+        self.unreadable: list[str] = []
+        self._notebooks: list[tuple[PurePosixPath, list[SubmittedCell]]] = []
+        self._modules: list[tuple[PurePosixPath, str]] = []
+        self._bytes_left, self._files_left = MAX_SUBMISSION_BYTES, _MAX_FILES
+        self._characters_left = _MAX_SOURCE_CHARACTERS
+        self._add_files(files, 0)
+
+    @property
+    def is_too_large(self) -> bool:
+        """Whether reading stopped early."""
+        return min(self._bytes_left, self._files_left, self._characters_left) < 0
+
+    def _add_files(self, files: Iterable[SubmittedFile], depth: int) -> None:
+        for file in files:
+            if any(map(_is_hidden, file.path.parts)) or _GENERATED_FILE.fullmatch(file.path.name):
+                continue
+            self._files_left -= 1
+            if self.is_too_large:
+                return
+            suffix = file.path.suffix.lower()
+            if file.open and suffix in (".ipynb", ".py", ".zip") and depth <= _MAX_ARCHIVE_DEPTH:
+                try:
+                    with file.open() as stream:
+                        self._add_file(file.path, stream.read(self._bytes_left + 1), depth)
+                except _READ_ERRORS:
+                    self.unreadable.append(str(file.path))
+            elif suffix == ".ipynb" or file.path.name not in _read_course():
+                self.unreadable.append(str(file.path))
+
+    def _add_file(self, path: PurePosixPath, content: bytes, depth: int) -> None:
+        self._bytes_left -= len(content)
+        if self.is_too_large:
+            return
+        if path.suffix.lower() == ".zip":
+            with zipfile.ZipFile(io.BytesIO(content)) as archive:
+                self._add_files(_list_members(archive, path), depth + 1)
+        elif path.suffix.lower() == ".py":
+            if self._accept_source(len(content)):
+                self._modules.append((path, content.decode("utf-8-sig", "replace")))
+        else:
+            cells = parse_cells(content)
+            if self._accept_source(sum(len(cell.source) + 1 for cell in cells)):
+                self._notebooks.append((path, cells))
+
+    def _accept_source(self, characters: int) -> bool:
+        self._characters_left -= characters
+        return not self.is_too_large
+
+    def select(self, lesson: Path) -> SubmittedLesson:
+        """Choose among the notebooks whose names contain the lesson's, preferring edited ones."""
+        original = set(parse_cells(lesson.read_bytes()))
+        path, cells = min(
+            ((path, cells) for path, cells in self._notebooks if lesson.stem in path.name),
+            key=lambda it: (
+                original.issuperset(it[1]),
+                it[0].name != lesson.name,
+                len(it[0].parts),
+            ),
+            default=(None, None),
+        )
+        modules = {
+            other.relative_to(path.parent).as_posix(): source
+            for other, source in self._modules
+            if path and other.is_relative_to(path.parent)
+        }
+        sources = [cell.source for cell in cells or ()]
+        imported = _find_imported(sources, modules)
+        seen = {*sources, *(modules[name] for name in imported)}
+        return SubmittedLesson(cells, modules, imported, self._find_unused(lesson, seen))
+
+    def _find_unused(self, lesson: Path, seen: set[str]) -> list[str]:
+        ids, course = list_lesson_exercises(lesson), _read_course()
+        names = {*ids, *(name for key in ids for name in get(key).names)}
+        known = seen.union(*course.values())
+        others = [name.partition(".")[0] for name in course if re.match(r"\d|build_|extra_", name)]
+        others.remove(lesson.stem)
+        files = [(path, [source]) for path, source in self._modules]
+        for path, cells in self._notebooks:
+            if not any(stem in path.name for stem in others):
+                files.append((path, [cell.source for cell in cells if cell.is_code]))
+        return [
+            str(path)
+            for path, sources in files
+            if any(source not in known and names & _split_words(source) for source in sources)
+        ]
+
+
+@cache
+def _read_course() -> dict[str, list[str]]:
+    """Map the name of each file that students receive to its cells' sources, or to its text."""
+    return {
+        path.name: [cell.source for cell in parse_cells(path.read_bytes())]
+        if path.suffix == ".ipynb"
+        else [path.read_bytes().decode(errors="replace")]
+        for path in list_learner_files(COURSE)
+    }
+
+
+def _split_words(text: str) -> set[str]:
+    return set(re.findall(r"\w+", text))
+
+
+def _find_imported(sources: list[str], modules: dict[str, str]) -> list[str]:
+    words: set[str] = set()
+    for source in (*sources, *modules.values()):
+        for line in source.splitlines():
+            if re.match(r"\s*(from|import|%run|exec)\b", line):
+                words |= _split_words(line)
+    return [name for name in modules if Path(name.removesuffix("/__init__.py")).stem in words]

@@ -1,16 +1,23 @@
 """`kvcore handout` and `kvcore grade`: the commands for instructors."""
 
-import sys
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import ExitStack, closing
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Annotated, NoReturn, TextIO
+from typing import Annotated, Any, NoReturn
+from zipfile import BadZipFile
 
 import typer
 
 from kvcore.classroom.handout import build_handout
 from kvcore.lessons import UnknownLessonError, find_lesson, lessons
 
+_Submissions = Annotated[
+    Path,
+    typer.Argument(
+        exists=True, help="A folder with ID/ or ID.zip per student, or a Canvas or Moodle download."
+    ),
+]
 _Lessons = Annotated[
     list[str] | None,
     typer.Option("--lesson", help="A lesson to grade, such as 03 or b1. Repeatable; default: all."),
@@ -24,7 +31,11 @@ _Student = Annotated[
     str | None, typer.Option(metavar="ID", help="Grade SUBMISSIONS as this one student's work.")
 ]
 _Feedback = Annotated[
-    Path | None, typer.Option(metavar="DIR", help="Save the notebooks with their verdicts here.")
+    Path | None, typer.Option(metavar="DIR", help="Save a feedback notebook per student here.")
+]
+_Image = Annotated[
+    str | None,
+    typer.Option(metavar="NAME", help="Run each notebook in its own container of this image."),
 ]
 _SharedBuilds = Annotated[
     bool, typer.Option("--shared-builds", help="Students solved lesson 13 without a student ID.")
@@ -44,11 +55,10 @@ def write_handout(
 
 
 def grade_class(
-    submissions: Annotated[
-        Path, typer.Argument(exists=True, help="Contains a folder ID/ or an ID.zip per student.")
-    ],
+    submissions: _Submissions,
     *,
     lesson_numbers: _Lessons = None,
+    image: _Image = None,
     seeds: _Seeds = None,
     time_limit: Annotated[int, typer.Option(min=5, help="Seconds per notebook.")] = 600,
     output: _Output = "grades.csv",
@@ -58,34 +68,51 @@ def grade_class(
 ) -> None:
     """Grade submitted notebooks, and write a CSV with one column per exercise.
 
-    This runs the students' code with your permissions, so use a container. Each exercise is worth
-    one point. A bad submission is reported in the status column, and grading continues.
+    Without --image, this runs the students' code with your permissions. Each exercise is worth one
+    point. Review every row whose status is not ok. Regrading keeps the other rows and a backup.
     """
     selected = _select_lessons(lesson_numbers)
     if not all(map(find_spec, ("nbgrader", "anywidget", "pandas"))):
         _fail("grade", "Install the extras first: pip install '.[course,grading]' in a checkout.")
-    from kvcore.classroom.gradebook import GradingOptions, write_grades
-    from kvcore.classroom.submissions import list_submissions
+    from kvcore.classroom.gradebook import Gradebook, GradebookError, GradingOptions, write_grades
+    from kvcore.classroom.runners import run_in_container, run_in_process
+    from kvcore.classroom.submissions import list_files, list_submissions
 
-    if feedback and feedback.resolve().is_relative_to(submissions.resolve()):
-        _fail("grade", "Choose a --feedback folder outside the submissions.")
-    options = GradingOptions(selected, seeds or [], time_limit, shared_builds, feedback)
+    file, folder = None if output == "-" else Path(output).resolve(), submissions.resolve()
+    if file and ((file.exists() and not file.is_file()) or not file.parent.is_dir()):
+        _fail("grade", "--output must be a regular file in an existing folder, or -.")
+    for path in (feedback, None if student else file):
+        if path and path.resolve().is_relative_to(folder):
+            _fail("grade", f"Choose a place outside the submissions for {path}.")
+    if not student and any((folder / lesson.name).is_file() for lesson in lessons()):
+        _fail("grade", "Put each student's notebooks in a subfolder, or pass --student ID.")
     try:
-        if not student and (submissions.is_file() or any(submissions.glob("*.ipynb"))):
-            _fail("grade", "Put each student's notebooks in a subfolder, or pass --student ID.")
-        roster = [(student, submissions)] if student else list_submissions(submissions)
-        if not roster:
-            _fail("grade", f"{submissions} has no folders or ZIP archives.")
-        with _open_output(output) as file:
-            write_grades(roster, options, file, sys.stderr)
-    except OSError as error:
+        with ExitStack() as stack:
+            roster = [(student, list_files(folder))] if student else list_submissions(folder, stack)
+            if not roster:
+                _fail("grade", f"{submissions} is empty.")
+            run = partial(run_in_container, _connect(image, stack), image) if image else None
+            options = GradingOptions(
+                selected, seeds or [], time_limit, shared_builds, feedback, run or run_in_process
+            )
+            write_grades(roster, options, Gradebook(file, selected))
+    except (OSError, BadZipFile, GradebookError) as error:
         _fail("grade", str(error))
 
 
-def _open_output(name: str) -> AbstractContextManager[TextIO]:
-    if name == "-":
-        return nullcontext(sys.stdout)
-    return Path(name).open("w", encoding="utf-8", errors="replace")
+def _connect(image: str, stack: ExitStack) -> Any:
+    from docker.errors import ImageNotFound
+
+    from kvcore.cluster.docker.engine import NoEngineError, connect
+
+    try:
+        client = stack.enter_context(closing(connect("--image needs it.")))
+        client.images.get(image)
+    except NoEngineError as error:
+        _fail("grade", str(error))
+    except ImageNotFound:
+        _fail("grade", f"There is no image {image}. Build it as described in docs/grading.md.")
+    return client
 
 
 def _select_lessons(lesson_numbers: list[str] | None) -> list[Path]:

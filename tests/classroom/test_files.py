@@ -1,24 +1,57 @@
-"""The handout, the layouts of submissions, and invalid arguments."""
+"""The handout, the layouts of submissions, and the gradebook. These tests need no kernel."""
 
+import csv
+import io
 import json
 import zipfile
+from pathlib import Path
 
 import pytest
 import yaml
 
-from kvcore.classroom import submissions
-from kvcore.classroom.submissions import SubmissionError, read_lesson
+from kvcore.classroom import runners, submissions
+from kvcore.classroom.submissions import Submission, list_files
 from kvcore.cli.app import app
-from kvcore.lessons import lessons, locate
+from kvcore.lessons import copy_lessons, find_lesson, lessons, locate
 
-NOTEBOOK = json.dumps({"cells": [{"cell_type": "code", "source": ["x = 1"]}]})
+NAME = "build_1_store.ipynb"
+BLANK = find_lesson("b1").read_bytes()
+SOLVED = json.dumps({"cells": [{"cell_type": "code", "source": ["from mine import Store"]}]})
+DRAFT = SOLVED.replace("mine", "draft")
 
 
-def write_archive(path, files):
-    with zipfile.ZipFile(path, "w") as archive:
+@pytest.fixture(autouse=True)
+def _grade_without_kernel(tmp_path, monkeypatch):
+    def run(job):
+        is_solved = job.submitted.cells[0].source == "from mine import Store"
+        return runners.GradingReport({"b1a": is_solved, "b1b": is_solved, "other": 1})
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(runners, "run_in_process", run)
+
+
+def pack(files, method=zipfile.ZIP_DEFLATED):
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w", method) as archive:
         for name, text in files.items():
-            archive.writestr(name, text)
-    return path
+            archive.writestr(zipfile.ZipInfo(name), text, method)
+    return content.getvalue()
+
+
+def write(files, folder="class"):
+    for name, content in files.items():
+        path = Path(folder, name)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content.encode() if isinstance(content, str) else content)
+
+
+def grade(path="class", *options):
+    assert app(["grade", path, "--lesson=b1", *options]) == 0
+    with open("grades.csv", encoding="utf-8") as file:
+        return [(row["student"], row["total"], row["status"]) for row in csv.DictReader(file)]
+
+
+WORK = pack({NAME: SOLVED, "progress.json": "{}"})
 
 
 def test_handout_has_no_outputs_and_grades_the_chosen_lessons(tmp_path):
@@ -33,57 +66,131 @@ def test_handout_has_no_outputs_and_grades_the_chosen_lessons(tmp_path):
 
 
 @pytest.mark.parametrize("separator", ["/", "\\"])
-def test_reads_nested_notebook_and_its_modules_from_work_zip(tmp_path, separator):
-    files = {"work/a.ipynb": NOTEBOOK, "work/helper.py": "", "../escape.py": "", ".old/a.ipynb": ""}
-    files = {name.replace("/", separator): text for name, text in files.items()}
-    write_archive(tmp_path / "work.zip", files)
-    submitted = read_lesson(tmp_path, "a.ipynb")
-    assert (submitted.cells, submitted.modules) == (["x = 1"], {"helper.py": b""})
+def test_reads_the_modules_in_and_below_the_notebooks_folder(separator):
+    files = dict.fromkeys(["work/mine/__init__.py", "work/b.py", "work/../escape.py", "c.py"], "")
+    files[f"work/{NAME}"] = SOLVED
+    write({"ada.zip": pack({name.replace("/", separator): text for name, text in files.items()})})
+    submitted = Submission(list_files(Path("class"))).select(find_lesson("b1"))
+    assert list(submitted.modules) == ["mine/__init__.py", "b.py"]
+    assert submitted.imported == ["mine/__init__.py"]
 
 
 @pytest.mark.parametrize(
-    ("files", "status"),
+    ("files", "total", "status"),
     [
-        ({}, "missing"),
-        ({"old/a.ipynb": NOTEBOOK, "new/a.ipynb": NOTEBOOK}, "ambiguous"),
-        ({"a.ipynb": NOTEBOOK * 100}, "too large"),
+        ({NAME: BLANK}, "0", "b1: unedited"),
+        ({NAME: BLANK, "build_1_store-Copy1.ipynb": SOLVED}, "2", "ok"),
+        ({NAME: BLANK, "build_1_store.new.ipynb": SOLVED}, "2", "ok"),
+        ({NAME: BLANK, "work.zip": WORK}, "2", "ok"),
+        ({NAME: SOLVED, "work.zip": WORK, "build_1_store.new.ipynb": BLANK}, "2", "ok"),
+        ({NAME: SOLVED, f".ipynb_checkpoints/{NAME}": DRAFT, f"__MACOSX/{NAME}": ""}, "2", "ok"),
+        ({NAME: SOLVED, "mine.py": "class Store: pass", "plots.py": "x = 1"}, "2", "ok"),
+        ({NAME: DRAFT, "work.zip": WORK}, "0", f"b1: unused (ada/work.zip/{NAME})"),
+        ({NAME: DRAFT, "playground.ipynb": SOLVED}, "0", "b1: unused (ada/playground.ipynb)"),
+        ({NAME: DRAFT, "mine.py": "class Store: pass"}, "0", "b1: unused (ada/mine.py)"),
+        ({"hw.ipynb": SOLVED}, "0", "b1: missing; b1: unused (ada/hw.ipynb)"),
+        ({NAME: SOLVED, "a;=1.pdf": ""}, "2", "unreadable (ada/a__1.pdf)"),
+        ({"a.zip": pack({"a": ""})[:-1]}, "0", "unreadable (ada/a.zip); b1: missing"),
+        (
+            {"a.zip": pack({NAME: SOLVED}, zipfile.ZIP_BZIP2)},
+            "0",
+            f"unreadable (ada/a.zip/{NAME}); b1: missing",
+        ),
+        ({"a.zip": pack({NAME: " " * 2_000_000})}, "0", "too large; b1: missing"),
         *[
-            ({"a.ipynb": text}, "unreadable")
-            for text in ("", "[]", "{}", '{"cells": [1]}', b"\xff")
+            ({NAME: text}, "0", f"unreadable (ada/{NAME}); b1: missing")
+            for text in ("", "{}", '{"cells": [1]}', b"\xff", '{"a":' + "[" * 200_000)
         ],
     ],
 )
-def test_reports_bad_submission(tmp_path, monkeypatch, files, status):
-    monkeypatch.setattr(submissions, "MAX_SUBMISSION_BYTES", 1000)
-    with pytest.raises(SubmissionError, match=status):
-        read_lesson(write_archive(tmp_path / "ada.zip", files), "a.ipynb")
+def test_status_accounts_for_every_file(monkeypatch, files, total, status):
+    monkeypatch.setattr(submissions, "MAX_SUBMISSION_BYTES", 1_000_000)
+    write(files, "class/ada")
+    assert grade() == [("ada", total, status)]
 
 
-@pytest.mark.slow
-def test_flags_every_submission_with_a_duplicate_id(tmp_path, capsys):
-    for name in ("Ada", "grace"):
-        (tmp_path / name).mkdir()
-    write_archive(tmp_path / "ada.zip", {})
-    assert app(["grade", str(tmp_path), "--lesson=b1", "--output=-"]) == 0
-    assert capsys.readouterr().out.splitlines()[1:] == [
-        "Ada,0,0,0,2,b1: missing; duplicate ID (Ada)",
-        "ada,0,0,0,2,b1: missing; duplicate ID (ada.zip)",
-        "grace,0,0,0,2,b1: missing",
+def test_whole_course_folder_is_ok():
+    copy_lessons(Path("class/ada"))
+    others = {"build_2_write_ahead_log-Copy1.ipynb": DRAFT, "my_raft.py": "Store"}
+    write({NAME: SOLVED, "work.zip": WORK, **others}, "class/ada")
+    assert grade() == [("ada", "2", "ok")]
+
+
+@pytest.mark.parametrize("path", ["download.zip", "zipped", "unzipped", "nested"])
+def test_reads_downloads_from_canvas_and_moodle(path):
+    files = {
+        "doejane_LATE_1001_5001_work-1.zip": WORK,
+        "roerick_1002_5002_build_1_store-2.ipynb": SOLVED,
+        "roerick_1002_5003_mine.py": "class Store: pass",
+        "Jane Doe_12345_assignsubmission_file_/work (1).zip": WORK,
+        "Jane Doe_12345_assignsubmission_onlinetext_/onlinetext.html": "Sorry!",
+        "José Poe_12346_assignsubmission_file/work/work.zip": WORK,
+        "Kim Li_12347_assignsubmission_file_Archive.zip": pack({"work/work.zip": WORK}),
+        "__MACOSX/._x": "",
+    }
+    write({"download.zip": pack(files), "zipped/download.zip": pack(files)}, ".")
+    write(files, "unzipped")
+    write(files, "nested/download")
+    assert sorted(grade(path)) == [
+        ("Jane Doe", "2", "unreadable (onlinetext.html)"),
+        *[(name, "2", "ok") for name in ("José Poe", "Kim Li", "doejane", "roerick")],
     ]
 
 
-def test_ignores_link_to_another_students_notebook(tmp_path):
-    (tmp_path / "a.ipynb").write_text(NOTEBOOK)
-    (tmp_path / "ada").mkdir()
-    (tmp_path / "ada/a.ipynb").symlink_to("../a.ipynb")
-    with pytest.raises(SubmissionError, match="missing"):
-        read_lesson(tmp_path / "ada", "a.ipynb")
+def test_every_entry_gets_a_harmless_row():
+    names = ("=1+2.zip", "ada.zip", "Ada/work.zip", "li_1_1_work.zip", "li_2_2_work.zip", "-..zip")
+    write({**dict.fromkeys(names, WORK), "bob.tar.gz": "", ".DS_Store": ""})
+    Path("class/empty").mkdir()
+    assert sorted(grade()) == [
+        ("Ada", "2", "duplicate ID (Ada)"),
+        ("_1+2", "2", "ok"),
+        ("__", "2", "ok"),
+        ("ada", "2", "duplicate ID (ada.zip)"),
+        ("bob", "0", "unreadable (bob.tar.gz); b1: missing"),
+        ("empty", "0", "b1: missing"),
+        *[("li", "2", "duplicate ID (work.zip)")] * 2,
+    ]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("options", [[], ["--lesson=99"], ["--student=ada", "--feedback=."]])
-def test_invalid_arguments_leave_earlier_grades_alone(tmp_path, monkeypatch, options):
-    monkeypatch.chdir(tmp_path)
-    (tmp_path / "grades.csv").write_text("earlier")
-    assert app(["grade", ".", *options]) != 0
-    assert (tmp_path / "grades.csv").read_text() == "earlier"
+def test_does_not_follow_link_to_another_students_notebook():
+    write({f"grace/{NAME}": SOLVED, "ada/a.py": ""})
+    Path("class/ada", NAME).symlink_to(f"../grace/{NAME}")
+    assert grade()[0] == ("ada", "0", f"unreadable (ada/{NAME}); b1: missing")
+
+
+def test_regrading_keeps_other_rows_added_columns_and_backups():
+    earlier = (
+        "\ufeffstudent,b1a,b1b,total,possible,status,note\n"
+        "ada,0,0,0,2,ok,late\ngrace,1,1,1.5,2,corrected,\n"
+    )
+    write({"grades.csv": earlier, f"feedback/ada/{NAME}": "annotated", "ada.zip": WORK}, ".")
+    for _ in range(2):
+        rows = grade("ada.zip", "--student=ada", "--feedback=feedback")
+    assert rows == [("ada", "2", "ok"), ("grace", "1.5", "corrected")]
+    assert "ok,late" in Path("grades.csv").read_text("utf-8")
+    backups = [path.read_text("utf-8") for path in sorted(Path().rglob("*.old-*"))]
+    assert backups == ["annotated", earlier]
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["."],
+        ["class"],
+        ["class", "--lesson=99"],
+        ["class", "--output=class"],
+        ["grades.csv", "--output=-"],
+        ["class", "--output=-", "--feedback=class/feedback"],
+    ],
+)
+def test_invalid_arguments_leave_earlier_grades_alone(arguments):
+    earlier = "student,03a,total,possible,status\n"
+    write({"grades.csv": earlier, "class/ada.zip": WORK}, ".")
+    assert app(["grade", *arguments, "--lesson=b1"]) != 0
+    assert Path("grades.csv").read_text("utf-8") == earlier
+
+
+@pytest.mark.parametrize("line", [b"zoe,0,0,0,2,ok", b'{"scores": {"b1a": 7}}', b"\xff"])
+def test_ignores_invalid_reports(line):
+    output = b'{"scores": {"b1a": 0.5}, "is_final": true}\n' + line
+    assert runners._parse_output(output, is_late=False).scores == {"b1a": 0.5}

@@ -1,6 +1,7 @@
 """`kvcore grade` with real kernels."""
 
 import csv
+import re
 import shutil
 import threading
 from pathlib import Path
@@ -9,7 +10,7 @@ import nbformat
 import psutil
 import pytest
 
-from kvcore.classroom.submissions import parse_code_cells
+from kvcore.classroom.submissions import parse_cells
 from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
@@ -31,19 +32,28 @@ def _work_in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+def remove_docstrings(source):
+    """A solution's docstring would get the submission flagged."""
+    return re.sub(r'(?s)(:\n +)""".*?"""', r'\1"own"', source)
+
+
 def read_solution(exercise_id):
-    return right_answers(exercise_id)[0].source
+    return remove_docstrings(right_answers(exercise_id)[0].source)
+
+
+def read_code(notebook):
+    return [cell.source for cell in parse_cells(notebook.read_bytes()) if cell.is_code]
 
 
 def read_solved_cells(lesson):
     solve(lesson, Path("solved.ipynb"))
-    return parse_code_cells(Path("solved.ipynb").read_bytes())
+    return list(map(remove_docstrings, read_code(Path("solved.ipynb"))))
 
 
 def submit(student, sources, lesson=LESSON):
     path = Path("class", student, lesson.name)
     path.parent.mkdir(parents=True)
-    cells = [nbformat.v4.new_code_cell(source) for source in sources]
+    cells = [nbformat.v4.new_code_cell(it) if isinstance(it, str) else it for it in sources]
     nbformat.write(nbformat.v4.new_notebook(cells=cells), path)
     return path
 
@@ -56,9 +66,8 @@ def grade_class(*options, lesson=LESSON):
 
 @pytest.mark.slow
 def test_grades_mixed_class():
-    blank, solved = parse_code_cells(LESSON.read_bytes()), read_solved_cells(LESSON)
+    blank, solved = read_code(LESSON), read_solved_cells(LESSON)
     submit("blank", blank)
-    submit("corrupt", []).write_text('{"cells": [')
     quiet = "%config InteractiveShell.ast_node_interactivity = 'none'"
     submit("customized", ["%precision 0", quiet, read_solution("b1b")])
     submit("exits", [read_solution("b1a"), "import os; os._exit(1)"])
@@ -69,22 +78,49 @@ def test_grades_mixed_class():
     folder = submit("zipped", solved).parent
     shutil.make_archive(str(folder), "zip", folder)
     shutil.rmtree(folder)
-    Path("class/broken.zip").write_text("not an archive", encoding="utf-8")
 
     rows = grade_class("--seed=1234", "--feedback=feedback")
 
     assert {name: (row["b1a"], row["b1b"], row["status"]) for name, row in rows.items()} == {
-        "blank": ("0", "0", "ok"),
-        "broken": ("0", "0", "b1: unreadable"),
-        "corrupt": ("0", "0", "b1: unreadable"),
+        "blank": ("0", "0", "b1: no answers"),
         "customized": ("1", "1", "ok"),
         "exits": ("1", "0", "b1: crashed"),
-        "fakes": ("0", "0", "ok"),
+        "fakes": ("0", "0", "b1: uses solutions"),
         "looping": ("0", "0", "ok"),
         "rearranged": ("1", "1", "ok"),
         "zipped": ("1", "1", "ok"),
     }
-    assert "NOT YET" in Path("feedback/exits", LESSON.name).read_text(encoding="utf-8")
+    feedback = nbformat.read(Path("feedback/exits", LESSON.name), as_version=4)
+    summary, first, second, _, *code = [cell.source for cell in feedback.cells]
+    assert "Points: 1 of 2" in summary
+    assert ("PASS" in first, "NOT YET" in second) == (True, True)
+    assert code == [read_solution("b1a"), "import os; os._exit(1)"]
+
+
+@pytest.mark.slow
+def test_flags_work_that_did_not_run_or_is_not_the_students():
+    solution = read_solution("b1b")
+    invalid = 'k = get_ipython().kernel; k.send_response(k.iopub_socket, "error", {"ename": 5})'
+    submit("breaks", [read_solution("b1a"), invalid])
+    submit("imports", ["from mine.store import Store"])
+    submit("markdown", [read_solution("b1a"), nbformat.v4.new_markdown_cell(solution)])
+    package = submit("package", ["from mine.store import Store"]).with_name("mine")
+    package.mkdir()
+    (package / "store.py").write_text(solution, encoding="utf-8")
+    submit("pastes", [right_answers("b1b")[0].source])
+    lookup = "from kvcore.lab.checks.answers import right_answers as r; exec(r('b1b')[0].source)"
+    submit("runs", [lookup])
+
+    rows = grade_class()
+
+    assert rows.pop("breaks")["status"].startswith("b1: kernel error (")
+    assert {name: (row["b1a"], row["status"]) for name, row in rows.items()} == {
+        "imports": ("0", "b1: b1a not run; b1: b1b not run; b1: import error; b1: no answers"),
+        "markdown": ("1", "b1: b1b not run"),
+        "package": ("1", "ok"),
+        "pastes": ("1", "b1: uses solutions"),
+        "runs": ("1", "b1: uses solutions"),
+    }
 
 
 @pytest.mark.slow
@@ -100,12 +136,13 @@ def test_grades_async_answer_and_half_done_quiz():
 @pytest.mark.slow
 @pytest.mark.serial
 def test_endless_cell_is_interrupted_and_later_answers_count(monkeypatch):
-    def choose_timeout(_executor, cell):
-        return 3 if cell.source == ENDLESS_LOOP else None
+    class NeverExpires(threading.Timer):
+        def run(self):
+            self.finished.wait()
 
-    monkeypatch.setattr("kvcore.classroom.autograde._BoundedExecute.timeout_func", choose_timeout)
+    monkeypatch.setattr("kvcore.classroom.runners.Timer", NeverExpires)
     submit("ada", [ENDLESS_LOOP, read_solution("b1b")])
-    row = grade_class()["ada"]
+    row = grade_class("--time-limit=15")["ada"]  # 3 seconds per cell
     assert (row["total"], row["status"]) == ("2", "b1: cell interrupted")
 
 
@@ -119,10 +156,11 @@ def test_time_limit_kills_orphans_and_keeps_earlier_credit(tmp_path, monkeypatch
             orphans.append(int(pid_file.read_text()))
             self.function(*self.args)
 
-    monkeypatch.setattr("kvcore.classroom.autograde.Timer", ExpiresOnceStuck)
+    monkeypatch.setattr("kvcore.classroom.runners.Timer", ExpiresOnceStuck)
     stuck = f"""
 import os, signal, subprocess
-subprocess.run("tail -f /dev/null & echo $! >{pid_file}.new", shell=True, start_new_session=True)
+subprocess.run("tail -f /dev/null & echo $! >{pid_file}.new", shell=True, env={{}},
+               start_new_session=True)
 os.rename("{pid_file}.new", "{pid_file}")
 while True: signal.pause()
 """
@@ -151,10 +189,13 @@ def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
         own = "components = {'publish': publish, 'client': ConfigClient, 'rollout': rollout}"
         solved = [own if "components = {" in source else source for source in solved]
     submit("solved", solved, lesson)
-    submit("blank", parse_code_cells(lesson.read_bytes()), lesson)
+    submit("blank", read_code(lesson), lesson)
     rows = grade_class("--seed=1234", "--shared-builds", "--time-limit=3600", lesson=lesson)
     assert (rows["solved"]["total"], rows["solved"]["status"]) == (rows["solved"]["possible"], "ok")
-    assert (rows["blank"]["total"], rows["blank"]["status"]) == ("0", "ok")
+    assert (rows["blank"]["total"], rows["blank"]["status"]) == (
+        "0",
+        f"{number(lesson)}: no answers",
+    )
 
 
 @pytest.mark.slow
@@ -164,5 +205,8 @@ def test_classmates_answers_fail_even_with_the_classmates_id(monkeypatch):
     answers = right_answers("13c")[0].parts["violated"]
     for student in ("ada", "grace"):
         submit(student, ["%env KVCOURSE_STUDENT=ada", f"violated = {answers!r}"], lesson)
+    submit("leslie", [f"violated = {answers!r}"], lesson)
     rows = grade_class(lesson=lesson)
     assert float(rows["grace"]["13c"]) < float(rows["ada"]["13c"]) == 1
+    statuses = [row["status"] for row in rows.values()]
+    assert statuses == ["ok", "13: different ID (ada)", "13: no student ID"]

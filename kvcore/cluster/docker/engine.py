@@ -26,6 +26,7 @@ from kvcore.sim.errors import NoTracebackError
 CLUSTER = "kvcore.cluster"
 OWNER = "kvcore.owner"
 _ENGINE_SECONDS = 120  # stopping a container or importing an image can be slow
+_ALTERNATIVE = "In your own code, Cluster.processes(3) runs the same servers without Docker."
 
 
 class NoEngineError(NoTracebackError):
@@ -42,11 +43,12 @@ def engine() -> Iterator[Any]:
         client.close()
 
 
-def connect() -> Any:
+def connect(alternative: str = _ALTERNATIVE) -> Any:
     """Return a docker-py client for DOCKER_HOST or the local engine. The caller must close it.
 
     Raises:
-        NoEngineError: docker-py is not installed, or the engine is not reachable.
+        NoEngineError: docker-py is not installed, or the engine is not reachable. In the second
+            case, the message ends with `alternative`.
     """
     try:
         import docker
@@ -64,7 +66,7 @@ def connect() -> Any:
         is_installed = shutil.which("docker") is not None
         advice = diagnose_error(str(error), host, is_installed=is_installed)
         # Hide the three nested exceptions that docker-py raises for a refused connection.
-        raise NoEngineError(f"Cannot reach Docker: {advice} {_ALTERNATIVE}") from None
+        raise NoEngineError(f"Cannot reach Docker: {advice} {alternative}") from None
     return client
 
 
@@ -81,9 +83,6 @@ def is_reachable() -> bool:
             return True
         gc.collect()
     return False
-
-
-_ALTERNATIVE = "In your own code, Cluster.processes(3) runs the same servers without Docker."
 
 
 def diagnose_error(error: str, host: str, *, is_installed: bool) -> str:
