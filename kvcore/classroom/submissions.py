@@ -102,7 +102,7 @@ def _walk(path: Path, name: PurePosixPath) -> Iterator[SubmittedFile]:
         if path.is_symlink() or len(name.parts) > _MAX_FOLDER_DEPTH:
             yield SubmittedFile(name, None)
         elif path.is_file():
-            yield SubmittedFile(name, partial(path.open, "rb"))
+            yield SubmittedFile(name, lambda: path.open("rb"))
         else:
             for child in sorted(path.iterdir()):
                 if not _is_hidden(child.name):
@@ -289,9 +289,13 @@ def _split_words(text: str) -> set[str]:
 
 
 def _find_imported(sources: list[str], modules: dict[str, str]) -> list[str]:
-    words: set[str] = set()
-    for source in (*sources, *modules.values()):
-        for line in source.splitlines():
-            if re.match(r"\s*(from|import|%run|exec)\b", line):
-                words |= _split_words(line)
-    return [name for name in modules if Path(name.removesuffix("/__init__.py")).stem in words]
+    by_stem: dict[str, list[str]] = {}
+    for name in modules:
+        by_stem.setdefault(Path(name.removesuffix("/__init__.py")).stem, []).append(name)
+    imported, pending = [], list(sources)
+    while pending:
+        lines = re.findall(r"(?m)^[ \t]*(?:from|import|%run|exec)\b.*", pending.pop())
+        for word in _split_words(" ".join(lines)):
+            imported += (names := by_stem.pop(word, []))
+            pending += [modules[name] for name in names]
+    return sorted(imported)

@@ -69,7 +69,7 @@ def grade_class(
     """Grade submitted notebooks, and write a CSV with one column per exercise.
 
     Without --image, this runs the students' code with your permissions. Each exercise is worth one
-    point. Review every row whose status is not ok. Regrading keeps the other rows and a backup.
+    point. Review every row whose status is not ok. A later run keeps the other rows and a backup.
     """
     selected = _select_lessons(lesson_numbers)
     if not all(map(find_spec, ("nbgrader", "anywidget", "pandas"))):

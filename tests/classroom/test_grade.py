@@ -188,6 +188,7 @@ def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
     if number(lesson) == "16":  # the reference imports its components, which earns nothing
         own = "components = {'publish': publish, 'client': ConfigClient, 'rollout': rollout}"
         solved = [own if "components = {" in source else source for source in solved]
+        solved = [re.sub(r"from \S+\.a_publisher .*", "", source) for source in solved]
     submit("solved", solved, lesson)
     submit("blank", read_code(lesson), lesson)
     rows = grade_class("--seed=1234", "--shared-builds", "--time-limit=3600", lesson=lesson)
