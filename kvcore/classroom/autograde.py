@@ -257,6 +257,8 @@ def _create_kernel_manager(folder: Path) -> AsyncKernelManager:
 
 def _build_environment(folder: Path, student: str) -> dict[str, str]:
     return os.environ | {
+        # Containers that lesson 17 starts would outlive a killed kernel. Its checks need none.
+        "DOCKER_HOST": "tcp://127.0.0.1:1",
         "IPYTHONDIR": f"{folder}/.ipython",
         "KVCORE_BACKEND": "sim",
         "KVCOURSE_PROGRESS": "off",

@@ -15,7 +15,6 @@ from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
 from tests.support.grading import solve
-from tests.support.require import choose_docker_marks
 from tests.support.wait import eventually
 
 LESSON = find_lesson("b1")
@@ -178,10 +177,7 @@ def has_exited(pid):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize(
-    "lesson",
-    [pytest.param(path, id=number(path), marks=choose_docker_marks(path)) for path in lessons()],
-)
+@pytest.mark.parametrize("lesson", lessons(), ids=number)
 def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
     monkeypatch.setenv("KVCOURSE_TIMEOUT_FACTOR", "10")
     solved = read_solved_cells(lesson)
