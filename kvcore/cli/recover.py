@@ -83,7 +83,7 @@ def recover(directory: Path, server: str, *, into: Path | None = None, skip_prom
 
 
 def _check_directory(directory: Path) -> None:
-    if not any(directory.glob("log.*")) and not (directory / MARKER).exists():
+    if not any(directory.glob("log.[0-9]*")) and not (directory / MARKER).exists():
         raise StorageError(f"{directory} is not the store directory of a server")
     owner = directory.stat().st_uid
     if hasattr(os, "geteuid") and owner != os.geteuid():

@@ -71,7 +71,8 @@ def test_rejects_locked_mismatched_or_missing_store(store, capsys):
     file.close()
     assert recover(store, "d", skip_prompt=True) == 1
     assert "belongs to b, but --name is d" in capsys.readouterr().err
-    assert recover(store.parent, "b", skip_prompt=True) == 1
+    (store.parent / "log.txt").touch()  # `kvcore cluster up` writes it beside the store
+    assert recover(store.parent, "b", into=store.with_name("copy"), skip_prompt=True) == 1
     assert "is not the store directory of a server" in capsys.readouterr().err
     assert members(store) == ("a", "b", "c")
 
