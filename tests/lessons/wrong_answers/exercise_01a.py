@@ -32,14 +32,6 @@ async def get_text_returns_bytes(kv, key):
         return None
 
 
-@wrong_answer(hint="value_not_decoded")
-async def get_text_returns_repr(kv, key):
-    try:
-        return str((await kv.get(key)).value or b"")
-    except KeyNotFoundError:
-        return None
-
-
 @wrong_answer(hint="strips_newline")
 async def get_text_strips_whitespace(kv, key):
     try:

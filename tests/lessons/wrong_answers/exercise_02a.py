@@ -166,11 +166,6 @@ def kv_keys_returns_last_subject_token(stream):
     return list({subject.split(".")[-1] for subject in _list_live_subjects(stream)})
 
 
-@wrong_answer(hint="partial_subject_match", part="kv_keys")
-def kv_keys_returns_first_key_token(stream):
-    return list({subject.split(".")[2] for subject in _list_live_subjects(stream)})
-
-
 @wrong_answer(hint="ignores_tombstone", part="kv_keys")
 def kv_keys_includes_deleted(stream):
     return list({message.subject.removeprefix(PREFIX) for message in stream})

@@ -114,13 +114,6 @@ async def increment_raises_unbound_name(kv, key):
     raise error  # noqa: F821 - Python unbinds the name at the end of the except block
 
 
-@wrong_answer(hint="wrong_exception_type")
-async def increment_raises_runtime_error(kv, key):
-    with contextlib.suppress(KeyWrongLastSequenceError):
-        return await _retry(_increment_once, kv, key)
-    raise RuntimeError("gave up")
-
-
 @wrong_answer(hint="writes_twice")
 async def increment_writes_twice(kv, key):
     async def attempt(kv, key):

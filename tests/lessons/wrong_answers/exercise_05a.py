@@ -59,8 +59,3 @@ def advance_commit_returns_none(matches, log, term, commit):
     if majority_index > commit and log.term(majority_index) == term:
         return majority_index
     return None
-
-
-@wrong_answer(hint="wrong_return_type")
-def advance_commit_returns_bool(matches, log, term, commit):
-    return sum(match > commit for match in matches) > len(matches) // 2

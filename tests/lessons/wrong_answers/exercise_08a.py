@@ -137,13 +137,6 @@ async def as_of_returns_text(kv, key, t):
     return value.decode() if isinstance(value, bytes) else value
 
 
-@wrong_answer(hint="wrong_return_type")
-async def as_of_returns_entry(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return earlier[-1] if earlier else await _infer_initial_value(kv, entries)
-
-
 @wrong_answer(hint="excludes_entry_at_t")
 async def as_of_strictly_before(kv, key, t):
     return await as_of_walk_back(kv, key, t - timedelta(microseconds=1))

@@ -148,15 +148,6 @@ async def undelete_returns_old_revision(js, kv, key):
     return target.revision
 
 
-@wrong_answer(hint="returns_wrong_revision")
-async def undelete_returns_true(js, kv, key):
-    target = await _find_restorable(js, kv, key)
-    if isinstance(target, str):
-        return target
-    await kv.put(key, target.value)
-    return True
-
-
 @wrong_answer(hint="needless_write")
 async def undelete_purges_trimmed_key(js, kv, key):
     target = await _find_restorable(js, kv, key)

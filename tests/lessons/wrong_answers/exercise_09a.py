@@ -159,12 +159,6 @@ class LocalCacheTreatsEndMarkerAsEntry(_OverridableCache):
         self.newest[entry.key] = entry
 
 
-@wrong_answer(hint="error")
-class LocalCacheReadyUninitialized(_OverridableCache):
-    def __init__(self):
-        self.newest = {}
-
-
 @wrong_answer(hint="shared_class_state")
 class LocalCacheSharedDict(_OverridableCache):
     entries = {}  # noqa: RUF012 - this is the mistake

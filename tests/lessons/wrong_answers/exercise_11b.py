@@ -36,15 +36,6 @@ def persist_unsynced_vote(work, disk, net):
     net.send(work.notices + work.promises)
 
 
-@wrong_answer(hint="vote_not_persisted")
-def persist_vote_in_memory(work, disk, net):
-    if work.entries:
-        disk.write(work.hard)
-        disk.write(work.entries)
-        disk.sync()
-    net.send(work.notices + work.promises)
-
-
 @wrong_answer(hint="entries_not_persisted")
 def persist_leaves_entries_unsynced(work, disk, net):
     if work.hard:

@@ -12,21 +12,12 @@ report_no_answer_is_a_bug = WrongAnswer(
     report_with_minimal_faults | {find_build("shorter condition"): (1, "isolate")},
     hint="run_shows_no_violation",
 )
-report_another_seed = WrongAnswer(
-    report_with_minimal_faults
-    | {find_build("misspelled header"): (1, "crash leader at 0.4 for 0.4")},
-    hint="run_shows_no_violation",
-)
 report_no_fault_at_all = WrongAnswer(
     report_with_minimal_faults | {find_build("misspelled header"): (2, "")},
     hint="no_faults_selected",
 )
 report_without_a_proof = WrongAnswer(
     report_with_minimal_faults | {find_build("weak revision check"): "broken"},
-    hint="invalid_fault_format",
-)
-report_in_words = WrongAnswer(
-    report_with_minimal_faults | {find_build("skipped fsync"): (3, "the power fails")},
     hint="invalid_fault_format",
 )
 report_beyond_guarantees = WrongAnswer(

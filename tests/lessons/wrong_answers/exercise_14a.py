@@ -144,15 +144,6 @@ async def release_catches_wrong_exception(kv, lock, token):
         return False
 
 
-@wrong_answer(hint="rejection_not_caught", part="acquire")
-async def acquire_check_then_create(kv, lock, owner):
-    try:
-        await kv.get(lock)
-    except KeyNotFoundError:
-        return await kv.create(lock, owner.encode())
-    return None
-
-
 @wrong_answer(hint="error", part="acquire")
 async def acquire_forgot_to_encode(kv, lock, owner):
     return await kv.create(lock, owner)

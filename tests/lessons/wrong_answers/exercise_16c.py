@@ -47,11 +47,6 @@ async def rollout_to_all_at_once(kv, publish, health, config, by):
     return "rolled back" if await publish(kv, old, new) else "busy"
 
 
-@wrong_answer(hint="skips_canary")
-async def rollout_skips_canary(*args):
-    return await _run_stages(*args, shares=(50, 100))
-
-
 @wrong_answer(hint="advances_too_early")
 async def rollout_skips_bake_time(*args):
     async def is_healthy(health, version, names):

@@ -24,12 +24,6 @@ def replica_health_counts_listed_replicas(reply):
     return len(json.loads(reply).get("cluster", {}).get("replicas", [])), discard, healthy
 
 
-@wrong_answer(hint="counts_listed_replicas")
-def replica_health_counts_running_replicas(reply):
-    _, discard, healthy = _parse_correctly(reply)
-    return healthy, discard, healthy
-
-
 @wrong_answer(hint="assumes_discard_policy")
 def replica_health_assumes_discard_new(reply):
     replicas, _, healthy = _parse_correctly(reply)

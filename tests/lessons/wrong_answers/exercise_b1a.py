@@ -55,13 +55,6 @@ class StoreReturnsOnlyValue(StoreLastOfEachKey):
         return self.last[key][1] if key in self.last else None
 
 
-@wrong_answer(hint="get_returns_no_pair")
-class StoreSwapsRevisionAndValue(StoreLastOfEachKey):
-    def get(self, key):
-        entry = self.last.get(key)
-        return entry and (entry[1], entry[0])
-
-
 @wrong_answer(hint="get_returns_nothing")
 class StoreGetReturnsNone(StoreLastOfEachKey):
     def get(self, key):

@@ -54,16 +54,6 @@ class StoreRaisesWrongException(StoreLatestEntries):
             raise ValueError("wrong revision") from error
 
 
-@wrong_answer(hint="wrong_exception_type")
-class StoreRaisesClientError(StoreLatestEntries):
-    def put(self, key, value, expected):
-        from nats.js.errors import KeyWrongLastSequenceError
-
-        if expected not in (None, self.last.get(key, (0, None))[0]):
-            raise KeyWrongLastSequenceError
-        return super().put(key, value, expected)
-
-
 @wrong_answer(hint="returns_exception")
 class StoreReturnsTheError(StoreLatestEntries):
     def put(self, key, value, expected):

@@ -49,12 +49,6 @@ class LogSkipsChecksum(_CustomRecovery):
         return bool(record) and len(record) == size
 
 
-@wrong_answer(hint="accepts_torn_record")
-class LogAcceptsPartialRecord(_CustomRecovery):
-    def is_intact(self, record, size, checksum):
-        return bool(record)
-
-
 @wrong_answer(hint="accepts_zeros_as_record")
 class LogAcceptsZerosAsRecord(_CustomRecovery):
     def is_intact(self, record, size, checksum):

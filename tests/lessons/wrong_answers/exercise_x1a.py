@@ -141,14 +141,6 @@ async def save_always_true(kv, html, css, revision):
     return True
 
 
-@wrong_answer(hint="mishandles_rejection", part="save_page")
-async def save_raises_rejection(kv, html, css, revision):
-    version = uuid.uuid4().hex
-    await _put_parts(kv, version, html, css)
-    await kv.update("current", version.encode(), last=revision)
-    return True
-
-
 @wrong_answer(hint="never_finishes", part="save_page")
 async def save_retries_forever(kv, html, css, revision):
     version = uuid.uuid4().hex

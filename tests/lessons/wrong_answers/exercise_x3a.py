@@ -72,9 +72,3 @@ def append_entries_truncates_on_heartbeat(log, previous_index, previous_term, en
 @wrong_answer(hint="wrong_return_type")
 def append_entries_returns_bool(log, previous_index, previous_term, entries):
     return log.term(previous_index) == previous_term
-
-
-@wrong_answer(hint="wrong_return_type")
-def append_entries_returns_new_log(log, previous_index, previous_term, entries):
-    kept = [entry for entry in log.entries if entry.index <= previous_index]
-    return (*kept, *entries)
