@@ -292,6 +292,12 @@ class Session:
         def take() -> list[Any]:
             return [describe_message(message) for message in messages]
 
+        if start > 1:
+            info = await self.js.stream_info(self.stream)
+            # On a memory stream, kvcore takes a later start to mean that the stream was reset
+            # (docs/differences.md).
+            if info.config.storage == api.StorageType.MEMORY:
+                start = min(start, info.state.last_seq + 1)
         config = api.ConsumerConfig(
             deliver_policy=api.DeliverPolicy(policy),
             opt_start_seq=start or None,
