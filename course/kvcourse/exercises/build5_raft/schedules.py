@@ -516,19 +516,22 @@ def check_longer_log_rejection(factory: Callable[..., Any], seed: int) -> Iterat
     """Check that a leader survives a rejection from a follower whose log is longer than its own."""
     group = RaftHarness("abc", factory, seed=seed)
     yield group
-    group.elect("a", "c")
-    delayed = AppendEntries("a", group["a"].term, 1, 1, (), 1)
-    group.drop()
-    group.restart("a")
-    group.elect("b", "c")
+
+    def elect(name: str, rival: str) -> AppendEntries:
+        """Elect a server, and let only a heartbeat without entries reach its rival."""
+        group.expire_leases()
+        group.elect(name, "c")
+        heartbeat = AppendEntries(name, group[name].term, 1, 1, (), 1)
+        group.inject(rival, heartbeat)
+        group.drop()
+        return heartbeat
+
+    delayed = elect("a", "b")
+    elect("b", "a")
     for number in range(Random(seed).randint(4, 8)):
         group.put("b", f"lost={number}")
     group.drop()
-    group.restart("b")
-    group.elect("a", "c")
-    group.drop()
-    group.expire_leases()
-    group.inject("b", RequestVote("a", group["a"].term, 1, 1))  # b learns of the term
+    elect("a", "b")
     group.inject("b", delayed)
     group.exchange("a", "b")
     group.put("a", "x=1")
