@@ -98,7 +98,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
 
 
 class _WriterCrash(BaseException):
-    """Ends a save at once. It is no `Exception`, so that the learner's code doesn't catch it."""
+    """Aborts a save. A `BaseException`, so that the learner's code doesn't catch it."""
 
 
 class _Site:
@@ -317,6 +317,7 @@ def _is_counting(keys: list[str]) -> bool:
     numbers = [[int(text) for text in re.findall(r"\d+", key)] for key in keys]
     if len(keys) < 3 or len(patterns) > 1 or numbers != sorted(numbers):
         return False
+    # A long, varied run of hex digits is probably a random ID that each program chooses once.
     words = re.findall(r"[0-9a-f]{8,}", keys[0])
     return not any(len(set(word)) > 4 for word in words)
 

@@ -182,14 +182,14 @@ async def _run_case(plain: BaseCluster, procedure: Any, case: str, seed: int) ->
         await plain.crash(cluster.old)
         await asyncio.sleep(1)
     if case == ENDLESS_COPY:
-        await _check_patience(cluster, procedure)
+        await _check_endless_copy(cluster, procedure)
     else:
         await _check_replacement(cluster, procedure)
     if cluster.mistake is not None:
         raise cluster.mistake
 
 
-async def _check_patience(cluster: _FaultyCluster, procedure: Any) -> None:
+async def _check_endless_copy(cluster: _FaultyCluster, procedure: Any) -> None:
     # `call_answer` would mistake an hour of polling for an infinite loop.
     call = asyncio.ensure_future(procedure(cluster, cluster.old, BUCKET))
     start = cluster.time()

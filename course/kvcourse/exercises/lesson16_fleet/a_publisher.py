@@ -26,7 +26,7 @@ from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, log_strip
 from kvcourse.exercises.lesson06_partitions.scenarios import entries_of, keys_of
 from kvcourse.exercises.lesson16_fleet.faults import (
-    draw_invalid_values,
+    generate_invalid_values,
     lose_next_ack,
     lose_next_write,
 )
@@ -64,7 +64,7 @@ class PublishFixture(FrozenStruct):
             await self.rival.delete(KEY)
         elif kind == "put invalid JSON":
             mistake = self.rng.choice(("truncated JSON", "bytes that are not UTF-8"))
-            await self.rival.put(KEY, draw_invalid_values(self.rng)[mistake])
+            await self.rival.put(KEY, generate_invalid_values(self.rng)[mistake])
         for _ in range((kind == "wrote") + self.rng.randint(0, 2)):
             await self.rival.put(KEY, json.dumps(make_release(V2, by="rival")).encode())
 

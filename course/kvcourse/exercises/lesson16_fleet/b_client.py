@@ -22,7 +22,7 @@ from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import fleet_view
-from kvcourse.exercises.lesson16_fleet.faults import draw_invalid_values
+from kvcourse.exercises.lesson16_fleet.faults import generate_invalid_values
 from kvcourse.exercises.lesson16_fleet.fleet import (
     BUCKET,
     BUILT_IN,
@@ -145,7 +145,7 @@ async def _publish_releases(scenario: ClientScenario) -> None:
     await scenario.publish(make_release(V1, V2, 100, by="ann"))
     await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
-    for description, value in draw_invalid_values(scenario.rng).items():
+    for description, value in generate_invalid_values(scenario.rng).items():
         scenario.step(f"an operator puts {description}")
         await scenario.fleet.kv.put(KEY, value)
         await scenario.run_for(UPDATE_SECONDS)

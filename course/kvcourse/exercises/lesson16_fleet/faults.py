@@ -18,7 +18,7 @@ from kvcourse.exercises.lesson16_fleet.fleet import BUCKET, V2, make_release
 ACK_DELAY_SECONDS = 1.5  # longer than every client's timeout
 
 
-def draw_invalid_values(rng: Random) -> dict[str, bytes]:
+def generate_invalid_values(rng: Random) -> dict[str, bytes]:
     """Return one value for each mistake that an operator can make by hand, by its description."""
     valid = json.dumps(make_release(V2, by="x")).encode()
     field = rng.choice(sorted(make_release(V2, by="x")))
