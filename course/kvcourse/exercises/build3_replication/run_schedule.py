@@ -10,6 +10,7 @@ from kvcore.custom_code import CustomCodeError
 from kvcore.lab.checks.feedback import Rejected
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.state import Role
+from kvcore.verify import invariants
 from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import LivelockError, NoMessageError, NotElectedError, RaftHarness
 from kvcore.verify.random_walk import random_walk
@@ -22,11 +23,11 @@ PEER_PREFIXES = ("SmallRaft.", "Reference.")  # error prefixes of the reference 
 _ROLE_LABELS: dict[Role, RoleLabel] = {Role.LEADER: "leader", Role.CANDIDATE: "candidate"}
 _HARNESS_ERRORS = InvariantViolated, NotElectedError, NoMessageError, LivelockError, CustomCodeError
 INVARIANTS = {
-    "Election Safety": "at most one leader per term",
-    "Leader Completeness": "every later leader has all committed entries",
-    "Leader Append-Only": "a leader never removes or replaces its own entries",
-    "Log Matching": "logs that share an entry are identical up to it",
-    "State Machine Safety": "all servers commit the same entry at each index",
+    invariants.ELECTION_SAFETY: "at most one leader per term",
+    invariants.LEADER_COMPLETENESS: "every later leader has all committed entries",
+    invariants.LEADER_APPEND_ONLY: "a leader never removes or replaces its own entries",
+    invariants.LOG_MATCHING: "logs that share an entry are identical up to it",
+    invariants.STATE_MACHINE_SAFETY: "all servers commit the same entry at each index",
     "Commit Quorum": "an entry is committed only once a majority has stored it",
 }
 WALK_HINT = "A random walk with reordered, duplicated and lost messages and restarts found this. show_trace has the shrunk run, and code that replays it. At which step does a server first break a rule?"
