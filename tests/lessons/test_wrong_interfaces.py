@@ -1,5 +1,7 @@
 """A check blames the answer, and not itself, if the answer has the wrong interface."""
 
+import gc
+
 import pytest
 
 from kvcore.lab.checks.answers import right_answers
@@ -43,4 +45,5 @@ def test_wrong_interface_is_rejected():
             result = grade(key, imitate(solution, mistake), timeout_factor=TIMEOUT_FACTOR)
             if result.status != "NOT YET":
                 not_rejected.append(f"{mistake}: {result.text}")
+    gc.collect()  # or an unawaited coroutine warns in a later test, outside the filter above
     assert not_rejected == []
