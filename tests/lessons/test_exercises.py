@@ -1,9 +1,12 @@
 """Every exercise detects its stub, accepts its solutions and rejects its wrong answers."""
 
+import asyncio
+
 import pytest
 
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import grade as grade_answer
 from kvcore.lessons import lessons, number
 from tests.support import grading
 from tests.support.wait import HANG_S
@@ -63,6 +66,22 @@ def test_all_solutions_pass(lesson, seeds):
     grades = grading.grade_right(name, seeds[:11] if name == "16" else seeds)
     assert grades
     assert [str(grade) for grade in grades if not grade.ok] == []
+
+
+@pytest.mark.slow
+def test_worker_that_sleeps_between_payments_passes():
+    run_worker = right_answers("10a")[0].parts["run_worker"]
+
+    async def run_slowly(subscription, kv):
+        async def fetch_later(*args, **options):
+            await asyncio.sleep(2)  # virtual time
+            return await fetch(*args, **options)
+
+        fetch, subscription.fetch = subscription.fetch, fetch_later
+        await run_worker(subscription, kv)
+
+    result = grade_answer("10a", (run_slowly,), [1], timeout_factor=grading.TIMEOUT_FACTOR)
+    assert result.status == "PASS", result.text
 
 
 @pytest.mark.slow
