@@ -237,3 +237,11 @@ def test_a_lesson_runs_in_firefox(site):
         timeout=HANG_S,
     )
     assert "happened   hello" in done.stdout, done.stderr
+
+
+def test_build_refuses_to_delete_another_folder(tmp_path):
+    (tmp_path / "notes.txt").touch()
+    command = [sys.executable, "-m", "scripts.website.build", str(tmp_path)]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert "is not an earlier build of the site" in result.stderr
+    assert (tmp_path / "notes.txt").exists()

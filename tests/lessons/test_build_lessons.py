@@ -60,8 +60,10 @@ def test_stub_class_has_no_score(capsys):
     assert progress_file.scores() == []
 
 
-def test_a_class_is_saved_where_the_notebooks_are_and_can_be_loaded(progress_dir):
+def test_saved_class_loads_and_edited_file_is_backed_up(progress_dir):
+    (progress_dir / "my_raft.py").write_text("# edited", encoding="utf-8")
     where = save_class(load_reference_raft())
+    assert (progress_dir / "my_raft.old-1.py").read_text(encoding="utf-8") == "# edited"
     assert where.startswith(f"{progress_dir}/my_raft.py:")
     assert callable(load_class(where).propose)
 
