@@ -66,7 +66,7 @@ def up(
     ] = None,
 ) -> None:
     """Start a cluster and show which server leads which streams, until Ctrl-C."""
-    signal.signal(signal.SIGTERM, _interrupt)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     console = Console()
     try:
         supervisor = Supervisor(servers, directory, flags or (), first_port=port)
@@ -75,6 +75,7 @@ def up(
     started_at = time.monotonic()
     try:
         supervisor.start()
+        _stop_on_signals(supervisor)
         elapsed = time.monotonic() - started_at
         urls = ",".join(f"nats://127.0.0.1:{member.port}" for member in supervisor.fleet.members)
         state = "different clusters" if supervisor.fleet.is_split() else "one cluster"
@@ -92,8 +93,18 @@ def up(
         supervisor.end()
 
 
-def _interrupt(_number: int, _frame: FrameType | None) -> None:
-    raise KeyboardInterrupt
+def _stop_on_signals(supervisor: Supervisor) -> None:
+    """Treat the first Ctrl-C or SIGTERM as `down`, and a repeated one as an interrupt.
+
+    A KeyboardInterrupt is unreliable: a finalizer discards it, and it can leave a `Popen` locked.
+    """
+
+    def stop(number: int, _frame: FrameType | None) -> None:
+        signal.signal(number, signal.default_int_handler)
+        supervisor.request_stop()
+
+    signal.signal(signal.SIGINT, stop)
+    signal.signal(signal.SIGTERM, stop)
 
 
 def _monitor(supervisor: Supervisor, console: Console) -> None:

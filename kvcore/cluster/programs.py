@@ -85,10 +85,12 @@ def request(
     server = urlsplit(url)
     options = json.dumps(_CONNECT | {"user": server.username or "", "pass": server.password or ""})
     try:
-        with socket.create_connection((server.hostname, server.port or 0), within) as connection:
+        with (
+            socket.create_connection((server.hostname, server.port or 0), within) as connection,
+            connection.makefile("rb") as lines,  # its finalizer would discard a KeyboardInterrupt
+        ):
             head = f"CONNECT {options}\r\nSUB _INBOX.ask 1\r\nPUB {subject} _INBOX.ask {len(body)}"
             connection.sendall(b"%s\r\n%s\r\n" % (head.encode(), body))
-            lines = connection.makefile("rb")
             while len(replies) < most and (remaining := deadline - time.monotonic()) > 0:
                 connection.settimeout(remaining)
                 fields = lines.readline().split()

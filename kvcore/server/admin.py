@@ -152,7 +152,8 @@ def send_admin_command(file: Path, do: str, **fields: Any) -> dict[str, Any]:
         with socket.create_connection(address, timeout=_REPLY_TIMEOUT_S) as connection:
             line = json.dumps({"token": endpoint["token"], "do": do, **fields})
             connection.sendall(line.encode() + b"\n")
-            reply_line = connection.makefile("rb").readline()
+            with connection.makefile("rb") as lines:
+                reply_line = lines.readline()
     except (OSError, ValueError, KeyError) as error:
         raise AdminError(f"{file.name}: the server is not responding ({error})") from error
     reply = json.loads(reply_line) if reply_line else {"error": "the server closed the connection"}

@@ -5,6 +5,7 @@ import re
 import shutil
 import stat
 import subprocess
+import sys
 
 import pytest
 
@@ -150,6 +151,29 @@ def test_down_stops_servers_and_keeps_data(tmp_path):
             os.kill(pid, 0)
     finally:
         running.end()
+
+
+SIGNAL_IN_FINALIZER = """
+import signal, weakref
+from kvcore.cli import cluster, main
+
+def collect_status(fleet):
+    cluster.collect_status = lambda fleet: []
+    weakref.finalize(set(), signal.raise_signal, signal.{name})
+    return []
+
+cluster.collect_status = collect_status
+main.main()
+"""
+
+
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM"])
+def test_signal_stops_cluster_even_where_python_discards_exceptions(tmp_path, name):
+    command = [sys.executable, "-c", SIGNAL_IN_FINALIZER.format(name=name), "cluster", "up"]
+    command += ["--servers", "1", "--port", "-1", "--dir", str(tmp_path)]
+    output = subprocess.check_output(command, text=True, timeout=HANG_S, env=ENV)
+    assert output.endswith("the cluster is shutting down\n")
+    assert not (tmp_path / STATE_FILE).exists()
 
 
 def test_status_shows_a_server_of_another_cluster(tmp_path):

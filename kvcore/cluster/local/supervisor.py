@@ -61,7 +61,7 @@ class Supervisor:
         self.is_over = False
         self._token = secrets.token_hex(32)
         self._socket = socket.create_server(("127.0.0.1", 0))
-        self._commands: queue.Queue[tuple[str, list[str], queue.SimpleQueue[str]]] = queue.Queue()
+        self._commands = queue.SimpleQueue[tuple[str, list[str], queue.SimpleQueue[str]]]()
         self._handlers: dict[str, Callable[[list[str]], str]] = {
             "kill": lambda args: self._apply_to_servers(args, self.fleet.crash, "is killed"),
             "pause": lambda args: self._apply_to_servers(args, self._pause, "is paused"),
@@ -96,6 +96,10 @@ class Supervisor:
             return f"{command} {' '.join(args)}: {error}"
         reply.put(json.dumps({"said": result}))
         return result
+
+    def request_stop(self) -> None:
+        """Queue a `down` command. A signal handler may call this: `SimpleQueue` is reentrant."""
+        self._commands.put(("down", [], queue.SimpleQueue()))
 
     def end(self) -> None:
         """Stop the servers, keeping their data directories."""
@@ -211,7 +215,8 @@ def send_command(directory: Path, command: str, args: Sequence[str] = ()) -> dic
         with socket.create_connection(address, timeout=_COMMAND_SECONDS) as connection:
             line = json.dumps({"token": state["token"], "do": command, "words": list(args)})
             connection.sendall(line.encode() + b"\n")
-            reply = json.loads(connection.makefile("rb").readline())
+            with connection.makefile("rb") as lines:
+                reply = json.loads(lines.readline())
     except FileNotFoundError:
         advice = "start one with `kvcore cluster up`, or pass its --dir"
         raise SupervisorError(f"no cluster is running in {directory}: {advice}") from None
