@@ -54,9 +54,9 @@ class AdvisoryCollector:
         except TimeoutError:
             self.talk.r.note(f"{call}: late", [message.subject for message in self.events])
         await self.talk.quiet()
-        normalized = sorted(
-            (_normalize_event(message) for message in self.events), key=lambda one: one["on"]
-        )
+        normalized = [_normalize_event(message) for message in self.events]
+        # nats-server audits an API call after its reply, so the next call's audit can come first.
+        normalized.sort(key=lambda event: (event["on"], event.get("subject", "")))
         self.events.clear()
         self.talk.r.note(f"{call} is told", normalized)
 
