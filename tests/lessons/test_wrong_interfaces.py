@@ -37,6 +37,7 @@ def imitate(solution, mistake):
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .*Answer.* was never awaited")
+@pytest.mark.usefixtures("paused_gc")  # the warning fails if collected in a namedtuple constructor
 def test_wrong_interface_is_rejected():
     not_rejected = []
     for key in list_exercise_ids():
