@@ -16,6 +16,7 @@ from tests.support.analysis_cells import SKIPPED_CELLS
 from tests.support.connections import shares_fixtures, watch_connections
 from tests.support.docker_engine import STARTED_ENGINES, ensure_engine
 from tests.support.fault_stats import PROPERTY, format_summary
+from tests.support.watch_marker import order_watch_marker
 
 NOT_FAST = ("slow", "nats", "docker", "browser", "serial", "soak")
 FAST_S = 1.0
@@ -45,6 +46,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # A shell's background jobs ignore Ctrl-C, and so would the processes that tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     watch_connections(config)
+    order_watch_marker()
     config.pluginmanager.register(DockerEngine())
 
 

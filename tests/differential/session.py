@@ -1,9 +1,7 @@
 """Run a script on one server through nats-py, and record the result of each call.
 
-nats-py is unmodified; the helpers only add waits that make results deterministic. After each
-operation, an open watch is read until it has caught up. `keys`, `history` and `purge_deletes` are
-repeated if they find nothing, because nats-py's end-of-initial-values marker can overtake the
-values.
+The helpers only add waits that make results deterministic. After each operation, an open watch is
+read until it has caught up.
 """
 
 import asyncio
@@ -29,7 +27,6 @@ EXPIRY_S = 60.0  # timeout for a value with a two-second TTL to disappear
 PAUSE_S = 0.002
 SILENCE_S = 6.0  # wait for a reply that may never come
 IDLE_S = 300.0  # no consumer is abandoned while its script runs
-EMPTY_ANSWERS = 2  # empty results required before one is accepted
 
 Facts = dict[str, object]
 
@@ -219,11 +216,6 @@ class Session:
         self.last_seq = answer.state.last_seq
         return answer
 
-    async def purge_deletes(self, olderthan: int) -> Any:
-        for _ in range(EMPTY_ANSWERS):  # an empty watch purges nothing, and purging is idempotent
-            answer = await self.kv.purge_deletes(olderthan=olderthan)
-        return answer
-
     async def burst(self, key: str, count: int) -> dict[str, list[Any]]:
         """Send concurrent puts to one key.
 
@@ -232,20 +224,6 @@ class Session:
         before = await self.stop()
         puts = (self.kv.put(key, b"%d" % at) for at in range(count))
         return {"heard": before, "revisions": await asyncio.gather(*puts, return_exceptions=True)}
-
-    async def again(self, ask: Callable[[], Awaitable[Any]]) -> Any:
-        for _ in range(EMPTY_ANSWERS - 1):
-            try:
-                return await ask()
-            except nats.js.errors.NoKeysError:
-                await self.forget_watch()
-        return await ask()
-
-    async def forget_watch(self) -> None:
-        """Delete the newest consumer, so that a retry doesn't change the consumer count."""
-        known = await self.js.consumers_info(self.stream)
-        newest = max(known, key=lambda consumer: consumer.created)
-        await self.js.delete_consumer(self.stream, newest.name)
 
     async def expired(self, key: str) -> dict[str, int]:
         """Wait until the key's last message is gone."""
@@ -269,8 +247,7 @@ class Session:
         watcher = await self.kv.watch(pattern, **options)
 
         def take() -> list[Any]:
-            updates = [watcher._updates.get_nowait() for _ in range(watcher._updates.qsize())]
-            return sorted(updates, key=lambda update: update is None)  # it may overtake values
+            return [watcher._updates.get_nowait() for _ in range(watcher._updates.qsize())]
 
         def is_begun() -> bool:
             return bool(watcher._init_done)

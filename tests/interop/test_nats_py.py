@@ -45,33 +45,27 @@ ALLOWED = (
 )
 
 
-async def _in_order(connect: Callable[[], Awaitable[nats.NATS]], wanted: str) -> list[Fact]:
-    facts = await record(connect, {name: CASES[name] for name in CASES if wanted in ("", name)})
+async def _in_order(connect: Callable[[], Awaitable[nats.NATS]]) -> list[Fact]:
+    facts = await record(connect, CASES)
     for name, case in LAST_CASES.items():
-        if wanted in ("", name):
-            facts += await record(connect, {name: case})
+        facts += await record(connect, {name: case})
     return facts
 
 
-def ask(kind: str, wanted: str = "") -> tuple[Fact, ...]:
-    """Run one case, or all, on a server of this kind, and return the recorded facts."""
+@cache
+def facts_of(kind: str) -> tuple[Fact, ...]:
+    """Run all cases on a server of this kind, and return the recorded facts."""
     if kind == "simulator":
         with Simulation(seed=1, names=["interop"]) as simulation:
             return tuple(
-                simulation.run(_in_order(lambda: simulation.connect(allow_reconnect=False), wanted))
+                simulation.run(_in_order(lambda: simulation.connect(allow_reconnect=False)))
             )
     with running(kind) as server:
 
         async def connect() -> nats.NATS:
             return await nats.connect(server.url, allow_reconnect=False)
 
-        return tuple(asyncio.run(_in_order(connect, wanted)))
-
-
-@cache
-def facts_of(kind: str) -> tuple[Fact, ...]:
-    """Return the cached facts of all cases on a server of this kind."""
-    return ask(kind)
+        return tuple(asyncio.run(_in_order(connect)))
 
 
 def _of(facts: tuple[Fact, ...], case: str) -> list[Fact]:
@@ -88,8 +82,6 @@ def test_nats_py_results_match_nats_server(case: str, server: str) -> None:
     theirs = _of(facts_of("nats-server"), case)
     assert theirs
     found = compare(_of(facts_of(server), case), theirs, ALLOWED)
-    if found and case in CASES:  # nats-py's keys() and history() race with their own deliveries
-        found = compare(ask(server, case), ask("nats-server", case), ALLOWED)
     assert not found, f"{len(found)} facts differ:\n" + "\n".join(found)
 
 

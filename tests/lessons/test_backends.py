@@ -4,6 +4,7 @@ Outputs must match the stored simulator outputs after names and times are masked
 that the NATS comparison table lists as different.
 """
 
+import inspect
 import re
 from itertools import chain
 
@@ -13,6 +14,7 @@ import pytest
 from kvcore.lessons import find_lesson, notebooks, number
 from kvcourse.exercises.lesson18_real_nats.comparison import EXPECTATIONS
 from tests.lessons.test_structure import read
+from tests.support import watch_marker
 from tests.support.notebook import run, text
 from tests.support.require import require
 from tests.support.sections import split_sections
@@ -31,27 +33,7 @@ _MASKS = (
     (re.compile(r"(\$JS\.ACK\.\w+)\.\w+\.([\d.]+)\.\d{19}\."), r"\1.<consumer>.\2.<time>."),
 )
 
-# nats-server's reply to a consumer info request can overtake the messages that it counts as
-# delivered. nats-py then ends a watch's initial data early, and `keys` and `history` find nothing.
-_ORDER_WATCH_MARKER = """
-def _order_watch_marker():
-    import asyncio
-    from nats.js import JetStreamContext
-    from kvcore.sim.runtime.loop import VirtualLoop
-
-    original = JetStreamContext.PushSubscription.consumer_info
-
-    async def consumer_info(self):
-        info = await original(self)
-        if not isinstance(asyncio.get_running_loop(), VirtualLoop):
-            while info.delivered.consumer_seq and not self.delivered:
-                await self._conn.flush()
-        return info
-
-    JetStreamContext.PushSubscription.consumer_info = consumer_info
-
-_order_watch_marker()
-"""
+_ORDER_WATCH_MARKER = f"{inspect.getsource(watch_marker)}\norder_watch_marker()"
 
 
 def mask(output):
