@@ -3,14 +3,18 @@
 import asyncio
 import json
 import os
+import runpy
 import subprocess
 import sys
 from contextlib import closing
+from unittest.mock import AsyncMock
 from urllib.error import HTTPError
 
 import nats
 import pytest
+from nats.js.errors import NoKeysError
 
+from kvcore.cluster import run_isolated
 from tests.support.fleet_example import HOME, FleetExample
 from tests.support.require import require
 from tests.support.wait import eventually
@@ -109,6 +113,23 @@ def test_services_follow_recreated_bucket(example):
     asyncio.run(recreate_bucket())
     eventually(lambda: asyncio.run(put()))
     eventually(lambda: set(example.versions().values()) == {7})
+
+
+def test_operator_does_not_trust_an_empty_history(monkeypatch):
+    monkeypatch.syspath_prepend(HOME)
+    fetch_latest = runpy.run_path(str(HOME / "rollout.py"))["fetch_latest"]
+
+    async def scenario(cluster):
+        kv = await (await cluster.connect()).jetstream().create_key_value(bucket="fleet", history=5)
+        assert (await fetch_latest(kv))[1] == 0
+        revision = await kv.put("release", json.dumps(RELEASE).encode())
+        kv.history = AsyncMock(side_effect=[NoKeysError(), await kv.history("release")])
+        assert await fetch_latest(kv) == (RELEASE, revision)
+        del kv.history
+        await kv.delete("release")
+        assert await fetch_latest(kv) == (RELEASE, revision + 1)
+
+    run_isolated(scenario, seed=1)
 
 
 KNOWN = {"release": RELEASE, "revision": 12, "confirmed_at": 1.5}

@@ -19,7 +19,7 @@ from getpass import getuser
 
 import nats
 from nats.errors import Error
-from nats.js.errors import KeyWrongLastSequenceError, NoKeysError
+from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 from nats.js.kv import KeyValue
 from release import BUCKET, BUILT_IN, KEY, Config, Release, parse_release, validate_release
 
@@ -104,11 +104,13 @@ async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
 async def fetch_latest(kv: KeyValue) -> tuple[Release, int]:
     """Return the latest valid release and the key's revision, retrying until a server replies."""
     while True:
-        with suppress(Error):
+        with suppress(Error):  # includes NoKeysError, which nats-py can raise for an existing key
             try:
-                history = await kv.history(KEY)
-            except NoKeysError:
-                return BUILT_IN, 0
+                await kv.get(KEY)
+            except KeyNotFoundError as error:
+                if error.entry is None:  # a deleted key still has a history
+                    return BUILT_IN, 0
+            history = await kv.history(KEY)
             valid = [release for entry in history if (release := parse_release(entry.value))]
             return valid[-1] if valid else BUILT_IN, history[-1].revision
         await asyncio.sleep(RETRY_SECONDS)
