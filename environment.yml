@@ -19,7 +19,7 @@ dependencies:
   # the course
   - anywidget>=0.9,<1
   - docker-py>=7.1
-  - ipykernel>=6.29
+  - ipykernel>=6.29,<7.5
   - ipywidgets>=8.1,<9
   - jsonschema<4.25
   - jupyterlab>=4.4,<5
@@ -27,9 +27,9 @@ dependencies:
   - nbval=0.11.*
   - pandas>=3,<4
   - pygments>=2.17
-  - pytest>=8.3
+  - pytest>=9
   - tqdm>=4.66
   - pip:
-      - nats-py>=2.16,<2.17   # conda-forge is some versions behind
-      - rocksdict>=0.3.29,<0.4   # conda-forge has none
+      - nats-py>=2.17,<2.18   # conda-forge is some versions behind
+      - rocksdict>=0.3.29,<0.4; platform_machine != 'ARM64' and python_version < '3.15'   # conda-forge has none
       - -e .   # also installs uvloop, except on Windows

@@ -38,6 +38,7 @@ def test_harmless_mutants_have_an_exercise_and_a_reason():
 @pytest.mark.soak
 @pytest.mark.parametrize("exercise_id", CODING_EXERCISES)
 def test_check_rejects_mutants(exercise_id, monkeypatch):
+    pytest.importorskip("mutmut", reason="LibCST has no wheel for Intel Macs")
     from tests.support.mutants import select_mutants  # LibCST would slow down test collection
 
     monkeypatch.setattr(sandbox, "WALL_SECONDS", HANG_S)
