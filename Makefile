@@ -1,7 +1,8 @@
 # Two commands on a fresh machine: `make lab` opens the course, `make test` tests it.
 # Both set up .venv first. Nothing is installed outside this folder.
 
-PYTHON ?= python3
+# `make lab PYTHON=python3.12` selects a Python. By default, scripts/install.sh finds one.
+PYTHON ?=
 VENV   ?= .venv
 BIN    := $(VENV)/bin
 LITE   := .tools/jupyterlite
@@ -25,13 +26,14 @@ PYTEST := $(BIN)/python -m pytest -q --dist loadgroup $(PYTEST_ARGS)
 
 # Run the tests that match a marker expression. Slow tests often wait for a server or a browser, so
 # they get two workers per core. Browser tests run separately, because Chromium aborts its requests
-# whenever a container test creates a network. Load-sensitive tests follow alone. pytest exits with
-# 5 if there are none. The markers are defined in pyproject.toml.
+# whenever a container test creates a network. Load-sensitive tests follow alone, in a worker so that
+# pytest can report one that hangs. pytest exits with 5 if there are none.
+# The markers are defined in pyproject.toml.
 WORKERS = $(shell expr 2 \* `getconf _NPROCESSORS_ONLN`)
 define run-marked
 @$(PYTEST) -n $(WORKERS) --maxprocesses 8 --durations 20 -m '($1) and not serial and not browser'
 @$(PYTEST) -n 3 --durations 10 -m '($1) and not serial and browser' || test $$? = 5
-@$(PYTEST) -n 0 -m '($1) and serial' || test $$? = 5
+@$(PYTEST) -n 1 -m '($1) and serial' || test $$? = 5
 endef
 
 .PHONY: help lab fresh edit fleet site test test-slow test-all test-repeats soak lint bench
@@ -47,7 +49,7 @@ help:
 	@echo "make test-slow          run the other tests of a CI run, about 25 minutes on two cores;"
 	@echo "                        uses nats-server, Docker, Node and Chromium if available"
 	@echo "make test-all           run both"
-	@echo "make test-repeats       repeat tests with more seeds, lessons and themes, about 20 minutes"
+	@echo "make test-repeats       repeat tests with more seeds, lessons and servers, about 20 minutes"
 	@echo "make soak               run the repeats and the longest tests, hours"
 	@echo "                        (SEEDS=200-1200: only fault injection, with these seeds)"
 	@echo "make lint               check formatting, spelling, imports and types"
@@ -58,16 +60,20 @@ help:
 	@echo "make site               build the course as a website that runs in the browser"
 	@echo "make tools              install the test tools: nats-server, the nats CLI, Pyodide"
 	@echo "make install-course     only set up .venv for learners (install-test: for developers)"
-	@echo "make constraints        pin new dependencies; needs uv (UPGRADE=1: update every pin)"
+	@echo "make constraints        pin new dependencies and check for wheels; needs uv (UPGRADE=1: all)"
 	@echo "make clean              remove .venv, .tools and caches; keep work/ and kvcore-data/"
 
 install-course install-grading install-test:
-	@sh scripts/install.sh $(@:install-%=%) "$(PYTHON)" "$(VENV)" "$(CONSTRAINTS)"
+	@sh scripts/install.sh $(@:install-%=%) "$(PYTHON)" "$(VENV)" "$(CONSTRAINTS)" $(INSTALL_ARGS)
 
-# One file for all platforms and Python 3.11 or later. Existing pins stay unless UPGRADE is set.
+# An installed course still opens if its update fails, for example offline.
+lab fresh edit fleet: INSTALL_ARGS = --allow-outdated
+
+# One file for all platforms and Python versions. Existing pins stay unless UPGRADE is set.
 constraints:
 	uv pip compile -q pyproject.toml --all-extras --universal --python-version 3.11 --no-annotate \
 	  --custom-compile-command 'make constraints' $(if $(UPGRADE),--upgrade) -o scripts/constraints.txt
+	uv run -q --no-project --python '>=3.11' scripts/check_wheels.py
 
 lab: install-course
 	@exec $(BIN)/kvcore lab $(if $(WORK),"$(WORK)") $(LAB_ARGS)
@@ -91,12 +97,12 @@ fleet: install-course
 	@exec $(BIN)/python course/examples/fleet/fleet.py $(FLEET_ARGS)
 
 # JupyterLite has its own environment, so that JupyterLab doesn't load its extensions.
-$(LITE)/.installed: scripts/website/requirements.txt
+$(LITE)/.installed: scripts/website/requirements.txt | install-test
 	@if command -v uv >/dev/null 2>&1; then \
-	  uv venv -q --clear --seed --python $(PYTHON) $(LITE) && \
+	  uv venv -q --clear --seed --python $(BIN)/python $(LITE) && \
 	  uv pip install -q --python $(LITE)/bin/python -r $< || exit 1; \
 	else \
-	  $(PYTHON) -m venv --clear $(LITE) && \
+	  $(BIN)/python -m venv --clear $(LITE) && \
 	  $(LITE)/bin/python -m pip install -q --disable-pip-version-check -r $< || exit 1; \
 	fi
 	@touch $@
@@ -123,6 +129,7 @@ test-all: test test-slow
 test-repeats:
 	$(call run-marked,repeat)
 
+soak: PYTEST += -o faulthandler_timeout=14400
 soak:
 ifdef SEEDS
 	@KVCORE_SEEDS=$(SEEDS) $(PYTEST) -n auto -m soak \
@@ -146,5 +153,5 @@ outputs: install-test
 	$(BIN)/python scripts/outputs.py $(LESSON)
 
 clean:
-	rm -rf .venv .tools .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis
+	rm -rf .venv .venv.kvcore-backup .tools .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

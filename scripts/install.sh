@@ -1,72 +1,167 @@
 #!/bin/sh
 # Install this checkout into a virtual environment, unless it is up to date. The Makefile runs:
 #
-#   install.sh course|grading|test PYTHON VENV CONSTRAINTS
+#   install.sh course|grading|test PYTHON VENV CONSTRAINTS [--allow-outdated]
 #
-# An empty CONSTRAINTS selects the latest versions.
+# An empty PYTHON keeps the environment's Python, or finds one. An empty CONSTRAINTS selects the
+# latest versions. With --allow-outdated, a failed update is only a warning if the course still loads.
 set -eu
-profile=$1 python=$2 venv=$3 constraints=$4
+profile=$1 python=$2 venv=${3%/} constraints=$4 allow_outdated=${5:-}
+
+oldest=11 newest=15 # the minor versions of Python 3 that pyproject.toml lists
+supported="Python 3.$oldest to 3.$newest"
+backup=$venv.kvcore-backup # the previous environment, while its replacement is being installed
 
 # An editable install points at one checkout, so the checkout's path is part of the fingerprint.
 inputs=$(pwd -P && cat pyproject.toml ${constraints:+"$constraints"})
 fingerprint=$(printf %s "$inputs" | cksum)
 
+warn() { printf '%s\n' "$@" >&2; }
+fail() { warn "$@" && exit 1; }
+has_uv() { command -v uv >/dev/null 2>&1; }
 read_stamp() { cat "$venv/.kvcore-$1" 2>/dev/null || true; }
 locate_venv() { (cd "$venv" >/dev/null && pwd -P); }
+can_create_venv() { has_uv || "$1" -c 'import ensurepip' 2>/dev/null; }
+read_minor() {
+  output=$("$1" -c 'import sys; print(sys.version_info[1])' 2>/dev/null) || true
+  case $output in "" | *[!0-9]*) echo 0 ;; *) echo "$output" ;; esac
+}
+is_supported() { [ "$(read_minor "$1")" -ge $oldest ] && [ "$(read_minor "$1")" -le $newest ]; }
+identify() { "$1" -c 'import os; print(os.path.realpath(os.__file__))' 2>/dev/null; }
+has_requested_python() { [ -z "$python" ] || [ "$(identify "$python")" = "$(identify "$venv/bin/python")" ]; }
 
-if [ -x "$venv/bin/python" ] && [ "$(read_stamp "$profile")" = "$fingerprint" ]; then
+list_supported_pythons() {
+  names=python minor=$oldest
+  while [ $minor -le $newest ]; do names="python3.$minor $names" minor=$((minor + 1)); done
+  for name in python3 $names; do
+    if is_supported "$name"; then echo "$name"; fi
+  done
+}
+
+# Print a Python that can create an environment, or a range of versions for uv to find or download.
+choose_python() {
+  if [ -n "$python" ]; then set -- "$python"; else set -- $(list_supported_pythons); fi
+  for candidate; do
+    if can_create_venv "$candidate"; then echo "$candidate" && return; fi
+  done
+  if has_uv; then echo ">=3.$oldest,<3.$((newest + 1))" && return; fi
+  [ $# = 0 ] || fail "$1 cannot create virtual environments. On Debian and Ubuntu, run:" \
+    "  sudo apt install python3.$(read_minor "$1")-venv"
+  fail "kvcore needs $supported, but python3 is $(python3 -V 2>/dev/null || echo missing). Do one of these:" \
+    "  Install Python 3.$newest: https://www.python.org/downloads/" \
+    "  Install uv, which downloads Python for you: https://docs.astral.sh/uv/" \
+    "  If you have such a Python, name it: make PYTHON=/path/to/python ..."
+}
+
+check_requested_python() {
+  minor=$(read_minor "$python")
+  advice="Name $supported, or leave out PYTHON to search for one."
+  [ "$minor" != 0 ] || fail "Cannot run PYTHON=$python. $advice"
+  [ "$minor" -ge $oldest ] || fail "PYTHON=$python is $("$python" -V 2>&1). $advice"
+  [ "$minor" -le $newest ] || warn "kvcore is tested with $supported. Trying 3.$minor anyway."
+}
+
+# Print why the existing environment cannot be updated in place, if it cannot.
+diagnose_venv() {
+  location=$(read_stamp location)
+  if [ ! -x "$venv/bin/python" ]; then
+    echo "it has no Python"
+  elif [ -n "$location" ] && [ "$location" != "$(locate_venv)" ]; then
+    echo "it was moved or copied" # its scripts contain its absolute path
+  elif ! has_requested_python; then
+    echo "it uses another Python than $python"
+  elif [ -z "$python$(read_stamp course)" ] && ! is_supported "$venv/bin/python"; then
+    echo "it does not have $supported"
+  fi
+}
+
+install_packages() {
+  if has_uv; then
+    echo "Setting up $venv with uv."
+    set -- uv pip install -q --compile-bytecode --python "$venv/bin/python"
+  else
+    echo "Setting up $venv with pip. The first time, this can take a few minutes."
+    "$venv/bin/python" -m pip --version >/dev/null 2>&1 || "$venv/bin/python" -m ensurepip >/dev/null || return
+    set -- "$venv/bin/python" -m pip install -q --disable-pip-version-check --upgrade-strategy eager
+  fi
+  if [ -d "$venv/conda-meta" ]; then
+    echo "Keeping the versions that conda installed."
+  elif [ -n "$constraints" ]; then
+    set -- "$@" --constraint "$constraints"
+  else
+    set -- "$@" --upgrade
+  fi
+  case $profile in
+    course) "$@" -e ".[course]" ;;
+    grading) "$@" -e ".[course,grading]" ;;
+    test) "$@" -e ".[course,grading,secure,test]" ;;
+  esac
+}
+
+restore_backup() {
+  if [ -e "$backup/.kvcore-location" ]; then rm -rf "$venv" && mv "$backup" "$venv"; fi
+}
+
+# Fill a new or empty folder. After a failure or Ctrl-C, everything is as it was before.
+create_venv() {
+  mkdir -p "$venv"
+  trap 'find "$venv/" -mindepth 1 -delete; restore_backup' EXIT
+  trap 'exit 130' HUP INT TERM
+  locate_venv >"$venv/.kvcore-location"
+  base=$(choose_python)
+  if has_uv; then
+    uv venv -q --allow-existing --python "$(command -v "$base" || echo "$base")" "$venv" ||
+      fail "uv could not create $venv. Install $supported, or check your network connection."
+  else
+    "$base" -m venv "$venv"
+  fi
+  install_packages
+  trap - EXIT
+  rm -f "$backup/.kvcore-location" # first, so that a partly deleted backup is never restored
+  rm -rf "$backup" .tools/jupyterlite/.installed
+}
+
+update_venv() {
+  # Adding packages with the same pins leaves the other profiles intact, even if it fails.
+  for stamp in course grading test; do
+    case $(read_stamp $stamp) in "" | "$fingerprint") ;; *) echo outdated >"$venv/.kvcore-$stamp" ;; esac
+  done
+  install_packages || fall_back
+}
+
+fall_back() {
+  [ -n "$allow_outdated" ] && "$venv/bin/python" -I -c 'import jupyterlab, kvcore.lab' 2>/dev/null || exit 1
+  warn "Could not update $venv. Using the installed packages for now; the next run tries again."
+  exit 0
+}
+
+[ -z "$python" ] || check_requested_python
+restore_backup # after a run that was killed
+if [ -x "$venv/bin/python" ] && [ "$(read_stamp "$profile")" = "$fingerprint" ] && has_requested_python; then
   exit 0
 fi
 
-"$python" -c 'import sys
-if sys.version_info < (3, 11):
-    sys.exit("kvcore needs Python 3.11 or later, not %d.%d. Try: make PYTHON=python3.12 ..."
-             % sys.version_info[:2])'
-
 if ! mkdir -p "$venv" 2>/dev/null || [ ! -w "$venv" ]; then
-  echo "$venv needs to be set up, but you cannot write to it." >&2
-  echo "Ask its owner to run \`make install-$profile\`, or use your own: make VENV=DIR ..." >&2
+  warn "$venv needs to be set up, but you cannot write to it." \
+    "Ask its owner to run \`make install-$profile\`, or use your own: make VENV=DIR ..."
+  has_requested_python && fall_back
   exit 1
 fi
 
-# Scripts in a virtual environment contain its absolute path, and its Python is a symbolic link.
-# The location stamp exists only if this script created the environment, so no other is deleted.
-location=$(read_stamp location)
-if [ -n "$location" ] && { [ "$location" != "$(locate_venv)" ] || [ ! -x "$venv/bin/python" ]; }; then
-  echo "Recreating $venv: it was moved or copied, or its Python is gone."
-  rm -rf "$venv" .tools/jupyterlite/.installed
-fi
-existing_files=$(ls -A "$venv" 2>/dev/null || true)
-
-if command -v uv >/dev/null 2>&1; then
-  echo "Setting up $venv with uv."
-  [ -x "$venv/bin/python" ] || uv venv -q --python "$python" "$venv"
-  set -- uv pip install -q --compile-bytecode --python "$venv/bin/python"
+problem=$(diagnose_venv)
+if [ -z "$problem" ]; then
+  update_venv
+elif [ -z "$(ls -A "$venv")" ]; then
+  create_venv
+elif [ -n "$(read_stamp location)" ]; then # only an environment that this script created has one
+  echo "Recreating $venv: $problem."
+  rm -rf "$backup"
+  mv "$venv" "$backup"
+  create_venv
 else
-  echo "Setting up $venv with pip. The first time, this can take a few minutes."
-  if ! "$venv/bin/python" -m pip --version >/dev/null 2>&1 && ! "$python" -m venv "$venv"; then
-    [ -n "$existing_files" ] || rm -rf "$venv" # Debian without python3-venv leaves a partial one
-    exit 1
-  fi
-  set -- "$venv/bin/python" -m pip install -q --disable-pip-version-check --upgrade-strategy eager
-fi
-[ -n "$existing_files" ] || locate_venv >"$venv/.kvcore-location"
-
-if [ -d "$venv/conda-meta" ]; then
-  echo "Keeping the versions that conda installed."
-elif [ -n "$constraints" ]; then
-  set -- "$@" --constraint "$constraints"
-else
-  set -- "$@" --upgrade
+  fail "Cannot use $venv: $problem. Move it away, or use another folder: make VENV=DIR ..."
 fi
 
-case $profile in
-  course) extras=course ;;
-  grading) extras=course,grading ;;
-  *) extras=course,grading,secure,test ;;
-esac
-rm -f "$venv/.kvcore-course" "$venv/.kvcore-grading" "$venv/.kvcore-test"
-"$@" -e ".[$extras]"
 # Other users of a shared checkout cannot write bytecode, so compile it for them.
 [ ! -w kvcore ] || "$venv/bin/python" -m compileall -q kvcore
 for stamp in course "$profile"; do

@@ -10,16 +10,37 @@ from tests.support.wait import HANG_S
 
 ROOT = Path(__file__).parents[2]
 FAKE_PYTHON = """#!/bin/sh
-echo "LC_ALL=$LC_ALL $*" >> "$LOG"
+echo "LC_ALL=$LC_ALL 3.MINOR $*" >> "$LOG"
 case "$*" in
-  "-m pip --version") test -e "$(dirname "$0")/pip" ;;
-  "-m pip install "*) test -z "$OFFLINE" ;;
-  "-m venv "*)
-    mkdir -p "$3/bin" && cp "$0" "$3/bin/python" && cp "$0" "$3/bin/kvcore" &&
-      test -z "$NO_PIP" && touch "$3/bin/pip" ;;
+  -V) echo Python 3.MINOR.0 ;;
+  *version_info* | *os.__file__*) echo MINOR ;;
+  *ensurepip) test "$NO_VENV" != MINOR ;;
+  *"import jupyterlab"*) test -e "$(dirname "$0")/kvcore" ;;
+  "-m pip install "*)
+    test -z "$SIGNAL" || kill -s "$SIGNAL" $PPID
+    test -z "$OFFLINE$SIGNAL" && cp "$0" "$(dirname "$0")/kvcore" ;;
+  "-m venv "*) mkdir -p "$3/bin" && cp "$0" "$3/bin/python" && test -z "$NO_PIP" ;;
 esac
 """
-TOOLS = ("sh", "make", "mkdir", "cp", "touch", "dirname", "rm", "find", "cat", "cksum", "ls")
+FAKE_UV = """#!/bin/sh
+echo "uv $*" >> "$LOG"
+case $1 in
+  venv) downloaded-python -m venv .venv ;;
+  pip) .venv/bin/python -m "$@" ;;
+esac
+"""
+TOOLS = ("sh", "make", "mkdir", "cp", "mv", "dirname", "rm", "find", "cat", "cksum", "ls")
+FAULTS = [{"NO_PIP": "yes"}, {"OFFLINE": "yes"}, {"SIGNAL": "TERM"}, {"SIGNAL": "KILL"}]
+
+
+def add_program(checkout: Path, name: str, script: str) -> None:
+    path = checkout.parent / "tools" / name
+    path.write_text(script)
+    path.chmod(0o755)
+
+
+def add_python(checkout: Path, name: str, minor: int) -> None:
+    add_program(checkout, name, FAKE_PYTHON.replace("MINOR", str(minor)))
 
 
 @pytest.fixture
@@ -32,8 +53,7 @@ def checkout(tmp_path):
     tools.mkdir()
     for tool in TOOLS:
         (tools / tool).symlink_to(shutil.which(tool) or pytest.skip(f"no {tool}"))
-    (tools / "python3").write_text(FAKE_PYTHON)
-    (tools / "python3").chmod(0o755)
+    add_python(folder, "python3", 12)
     return folder
 
 
@@ -44,6 +64,11 @@ def make(checkout: Path, *arguments: str, **environment: str) -> str:
     environment |= {"PATH": str(checkout.parent / "tools"), "LOG": str(log)}
     subprocess.run(["make", *arguments], cwd=checkout, env=environment, timeout=HANG_S, check=True)
     return log.read_text()
+
+
+def make_and_fail(checkout: Path, *arguments: str, **environment: str) -> None:
+    with pytest.raises(subprocess.CalledProcessError):
+        make(checkout, *arguments, **environment)
 
 
 def test_lab_installs_only_the_pinned_course_extra(checkout):
@@ -93,6 +118,8 @@ def test_environment_is_recreated_when_its_python_is_gone(checkout):
 def test_conda_environment_keeps_its_packages_when_the_checkout_moves(checkout):
     conda = checkout.with_name("conda")
     (conda / "conda-meta").mkdir(parents=True)
+    (conda / "bin").mkdir()
+    shutil.copy(checkout.parent / "tools/python3", conda / "bin/python")
     make(checkout, "lab", f"VENV={conda}")
     calls = make(checkout.rename(checkout.with_name("other")), "lab", f"VENV={conda}")
     assert "pip install" in calls
@@ -100,10 +127,85 @@ def test_conda_environment_keeps_its_packages_when_the_checkout_moves(checkout):
     assert (conda / "conda-meta").exists()
 
 
-@pytest.mark.parametrize("fault", ["NO_PIP", "OFFLINE"])
-def test_failed_setup_runs_again(checkout, fault):
-    with pytest.raises(subprocess.CalledProcessError):
-        make(checkout, "lab", **{fault: "yes"})
+@pytest.mark.parametrize("minor", [9, 16])
+def test_finds_a_supported_python(checkout, minor):
+    add_python(checkout, "python3", minor)
+    add_python(checkout, "python3.13", 13)
+    assert "3.13 lab work" in make(checkout, "lab")
+
+
+def test_without_a_supported_python_gives_advice_or_uses_uv(checkout, capfd):
+    add_python(checkout, "python3", 10)
+    make_and_fail(checkout, "lab")
+    assert "needs Python 3.11 to 3.15, but python3 is Python 3.10" in capfd.readouterr().err
+    add_program(checkout, "uv", FAKE_UV)
+    add_python(checkout, "downloaded-python", 15)
+    calls = make(checkout, "lab")
+    assert "--python >=3.11,<3.16 .venv" in calls
+    assert "3.15 lab work" in calls
+
+
+def test_without_the_venv_package_gives_advice_or_uses_another_python(checkout, capfd):
+    make_and_fail(checkout, "lab", NO_VENV="12")
+    assert "apt install python3.12-venv" in capfd.readouterr().err
+    add_python(checkout, "python3.11", 11)
+    assert "3.11 lab work" in make(checkout, "lab", NO_VENV="12")
+
+
+def test_requested_python_replaces_the_current_one_and_stays(checkout):
+    make(checkout, "lab")
+    add_python(checkout, "my python", 13)
+    assert "3.13 lab work" in make(checkout, "lab", "PYTHON=my python")
+    assert "pip install" not in make(checkout, "lab", "PYTHON=my python")
+    assert "3.13 -m pytest" in make(checkout, "test")
+    assert not list(checkout.glob(".venv?*"))
+
+
+@pytest.mark.parametrize(("name", "message"), [("old", "is Python 3.9"), ("typo", "Cannot run")])
+def test_rejects_an_unusable_requested_python(checkout, capfd, name, message):
+    add_python(checkout, "old", 9)
+    make_and_fail(checkout, "lab", f"PYTHON={name}")
+    assert message in capfd.readouterr().err
+
+
+def test_never_replaces_an_environment_that_the_user_created(checkout, capfd):
+    make(checkout, "lab")
+    (checkout / ".venv/.kvcore-location").unlink()
+    add_python(checkout, "other", 13)
+    make_and_fail(checkout, "lab", "PYTHON=other")
+    assert "another Python" in capfd.readouterr().err
+    assert "3.12 lab work" in make(checkout, "lab")
+
+
+@pytest.mark.parametrize("fault", FAULTS, ids=str)
+@pytest.mark.parametrize(("python", "version"), [("", "3.12"), ("other", "3.13")])
+def test_recovers_from_a_failed_first_attempt(checkout, fault, python, version):
+    add_python(checkout, "other", 13)
+    make_and_fail(checkout, "lab", **fault)
+    assert f"{version} lab work" in make(checkout, "lab", f"PYTHON={python}")
+
+
+@pytest.mark.parametrize("fault", FAULTS, ids=str)
+def test_failed_change_of_python_keeps_the_course(checkout, fault):
+    make(checkout, "lab")
+    add_python(checkout, "other", 13)
+    make_and_fail(checkout, "lab", "PYTHON=other", **fault)
+    assert "3.12 lab work" in make(checkout, "lab", OFFLINE="yes")
+
+
+def test_failed_installation_of_test_tools_keeps_the_course(checkout):
+    make(checkout, "lab")
+    make_and_fail(checkout, "test", OFFLINE="yes")
+    assert "pip install" not in make(checkout, "lab")
+
+
+def test_course_opens_after_a_failed_update_and_updates_later(checkout, capfd):
+    make(checkout, "test")
+    (checkout / "scripts/constraints.txt").write_text("changed")
+    make_and_fail(checkout, "test", OFFLINE="yes")
+    make_and_fail(checkout, "install-course", OFFLINE="yes")
+    assert "lab work" in make(checkout, "lab", OFFLINE="yes")
+    assert "Could not update" in capfd.readouterr().err
     assert "pip install" in make(checkout, "lab")
 
 
