@@ -10,20 +10,19 @@ import nbval.plugin
 import pytest
 from jupyter_client.manager import KernelManager
 
-from kvcore.cluster.docker.engine import is_reachable
-from kvcore.cluster.docker.images import DOCKERFILE
-from kvcore.executables import find_executables
+from kvcore.external_tools import diagnose_docker, diagnose_nats_server
 from kvcore.portable import choose_kernel_transport
 
-# By the name that KVCORE_REQUIRE uses: what a tag such as "needs-go" asks for, and how to find it.
+# By the name that KVCORE_REQUIRE uses: why a cell with a tag such as "needs-go" can't run, or "".
 NEEDS = {
-    "docker": ("Docker and a checkout", cache(lambda: DOCKERFILE.exists() and is_reachable())),
-    "go": ("nats-server", lambda: any(find_executables("nats-server"))),
-    "rocksdb": ("the package rocksdict", lambda: find_spec("rocksdict")),
+    "docker": cache(diagnose_docker),
+    "go": cache(diagnose_nats_server),
+    "rocksdb": lambda: "" if find_spec("rocksdict") else "needs the package rocksdict",
 }
 
 nbval.kernel.KernelManager = lambda **options: KernelManager(**options, **choose_kernel_transport())
 os.environ["KVCOURSE_PROGRESS"] = "off"  # a learner's saved predictions would change the outputs
+os.environ["KVCOURSE_RECORDED"] = "off"  # a stored output must never be compared with itself
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # servers and kernels start faster
 
 
@@ -61,7 +60,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if not isinstance(item, nbval.plugin.IPyNbCell):
         return
     tags = [*item.parent.nb.metadata.get("tags", ()), *item.cell.metadata.get("tags", ())]
-    for need, (description, is_available) in NEEDS.items():
-        if f"needs-{need}" in tags and not is_available():
+    for need, diagnose in NEEDS.items():
+        if f"needs-{need}" in tags and (problem := diagnose()):
             is_required = need in os.environ.get("KVCORE_REQUIRE", "").split(",")
-            (pytest.fail if is_required else pytest.skip)(f"needs {description}")
+            (pytest.fail if is_required else pytest.skip)(problem)

@@ -20,6 +20,7 @@ from importlib.metadata import PackageNotFoundError, version
 from typing import Literal, NamedTuple, TextIO
 
 from kvcore.executables import find_executables
+from kvcore.external_tools import diagnose_docker, diagnose_nats_server, find_nats_server
 from kvcore.portable import IS_WINDOWS
 
 OLDEST_PYTHON = (3, 11)
@@ -30,9 +31,7 @@ REQUIRED = ("msgspec", "nats-py", "psutil", "rich", "typer")
 COURSE = ("jupyterlab", "ipykernel", "ipywidgets")
 PROGRAMS = (
     (("nats",), "the official CLI", "lessons use kvcore's own instead"),
-    (("nats-server",), "the real NATS server", "only comparisons need it"),
     (("chromium", "chromium-browser", "google-chrome"), "a browser", "only browser tests need it"),
-    (("docker",), "Docker", "only clusters of containers need it"),
     (("go",), "Go", "it installs the official CLI and server"),
 )
 
@@ -78,7 +77,9 @@ def _check_packages() -> Iterator[Finding]:
 def _check_optional_packages() -> Iterator[Finding]:
     if not IS_WINDOWS:
         yield from _find_packages(["uvloop"], "WARN", "pip install uvloop for twice the throughput")
-    yield from _find_packages(["rocksdict"], "WARN", "pip install rocksdict for buckets in RocksDB")
+    yield from _find_packages(
+        ["rocksdict"], "WARN", "only RocksDB needs it; pip install rocksdict (Python 3.11 to 3.14)"
+    )
 
 
 def _find_packages(names: Iterable[str], verdict: ProbeStatus, advice: str) -> Iterator[Finding]:
@@ -101,6 +102,17 @@ def _check_ports() -> Iterator[Finding]:
             yield Finding("WARN", f"port {port}", f"{reason}: {advice}")
         else:
             yield Finding("PASS", f"port {port}", f"free for {program}")
+
+
+def _check_lesson_tools() -> Iterator[Finding]:
+    if problem := diagnose_docker():
+        yield Finding("WARN", "docker", f"lesson 17 shows recorded results. {problem}")
+    else:
+        yield Finding("PASS", "docker", "runs Linux containers")
+    if problem := diagnose_nats_server():
+        yield Finding("WARN", "nats-server", f"lesson 18 shows recorded results. {problem}")
+    else:
+        yield Finding("PASS", "nats-server", find_nats_server())
 
 
 def _check_programs() -> Iterator[Finding]:
@@ -157,4 +169,10 @@ NOTEBOOK_CHECKS: tuple[Callable[[], Iterator[Finding]], ...] = (
     if sys.platform == "emscripten"
     else (_check_python, _check_packages, _check_disk)
 )
-CHECKS = (*NOTEBOOK_CHECKS, _check_optional_packages, _check_ports, _check_programs)
+CHECKS = (
+    *NOTEBOOK_CHECKS,
+    _check_optional_packages,
+    _check_ports,
+    _check_lesson_tools,
+    _check_programs,
+)

@@ -84,6 +84,7 @@ def execute(notebook: nbformat.NotebookNode, folder: Path) -> None:
     """Run all cells in a new kernel, with the exercises unsolved."""
     with tempfile.TemporaryDirectory() as scratch:
         env = dict(os.environ, KVCORE_BACKEND="sim", KVCOURSE_PROGRESS="off")
+        env["KVCOURSE_RECORDED"] = "off"  # fail without a tool, and keep the stored outputs
         env["JUPYTER_RUNTIME_DIR"] = scratch
         client = create_client(notebook, timeout=600, resources={"metadata": {"path": str(folder)}})
         client.execute(env=env)

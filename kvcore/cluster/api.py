@@ -135,7 +135,7 @@ class Cluster(BaseCluster):
         `image` is "kvcore", or "nats" for nats-server. A missing image is built or pulled first.
 
         Raises:
-            NoEngineError: Docker is not reachable.
+            NoEngineError: Docker is not reachable, or cannot run Linux containers.
             ImageError: The image cannot be built or pulled.
 
         Example:
@@ -152,7 +152,7 @@ class Cluster(BaseCluster):
         """Start local nats-server processes, which exit with this Python process.
 
         Raises:
-            NoNatsServer: nats-server is not installed.
+            NoNatsServer: nats-server is not installed, or is older than 2.12.
 
         Example:
             >>> cluster = Cluster.nats_processes(3)

@@ -20,6 +20,7 @@ from kvcore.lab.players import player
 from kvcore.lab.predictions import outcome, predict
 from kvcore.lab.preflight_check import preflight
 from kvcore.lab.progress_report import progress
+from kvcore.lab.recorded_results import check_tools
 from kvcore.lab.source import show_source
 from kvcore.lab.sweeps import sweep
 from kvcore.lab.work_archive import pack_work, unpack_work
@@ -29,6 +30,7 @@ from kvcore.viz.plots import show_plot
 __all__ = [
     "Cluster",
     "check",
+    "check_tools",
     "hint",
     "logs",
     "outcome",

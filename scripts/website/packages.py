@@ -16,6 +16,7 @@ from typing import Any
 
 from kvcore import __version__
 from kvcore.lab.jupyterlite import stored_outputs
+from kvcore.lab.recorded_results import NotebookJson, is_recorded
 from kvcore.lessons import lessons
 
 ROOT = Path(__file__).parents[2]
@@ -39,7 +40,7 @@ LESSONS = (
 FROM_PYPI = {
     "comm": "comm==0.2.3",
     "msgspec": "msgspec>=0.22,<0.24",
-    "nats-py": "nats-py>=2.16,<2.17",
+    "nats-py": "nats-py>=2.17,<2.18",
     "ipywidgets": "ipywidgets>=8.1,<9",
     "anywidget": "anywidget>=0.9,<1",
     "psygnal": "psygnal",
@@ -138,16 +139,12 @@ def _build_course_wheel(folder: Path) -> Path:
     return wheel.rename(folder / f"kvcore-{__version__}-{build}-py3-none-any.whl")
 
 
-def stored_outputs_of_lessons() -> dict[str, list[object]]:
-    """Return the stored outputs of cells that a browser cannot run, keyed by source digest."""
+def stored_outputs_of_lessons() -> list[NotebookJson]:
+    """Return the cells that a browser cannot run, with their stored outputs."""
     cells = chain.from_iterable(
         json.loads(lesson.read_text("utf-8"))["cells"] for lesson in lessons()
     )
-    return {
-        stored_outputs.digest("".join(cell["source"])): cell["outputs"]
-        for cell in cells
-        if stored_outputs.TAG in cell["metadata"].get("tags", ())
-    }
+    return [cell for cell in cells if is_recorded(cell)]
 
 
 def _copy_kernel_wheels(folder: Path) -> dict[str, Path]:

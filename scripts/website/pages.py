@@ -15,8 +15,8 @@ from nbconvert.filters import markdown2html
 
 from kvcore import lessons as course
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.jupyterlite.stored_outputs import TAG
 from kvcore.lab.players import player
+from kvcore.lab.recorded_results import is_recorded
 from kvcore.sim.simulation import Simulation
 from kvcore.viz.palette import stylesheet
 from scripts.outputs import execute
@@ -69,7 +69,7 @@ def record_players(lesson: Path, folder: Path) -> dict[str, str]:
     notebook = nbformat.read(lesson, as_version=4)
     players, cells = {}, []
     for cell in notebook.cells:
-        if TAG in cell.metadata.get("tags", ()):
+        if is_recorded(cell):
             continue
         cells.append(cell)
         if cell.cell_type == "code" and re.search(r"^player\(", cell.source, re.MULTILINE):

@@ -3,6 +3,7 @@
 import asyncio
 import io
 import re
+import shlex
 import socket
 import subprocess
 import sys
@@ -75,12 +76,12 @@ def test_doctor_warns_about_port_in_use(monkeypatch):
 
 
 def test_doctor_finds_the_programs_that_lessons_use(monkeypatch, tmp_path):
-    program = tmp_path / "nats-server"
+    program = tmp_path / "nats"
     program.touch(mode=0o755)
     monkeypatch.setattr("kvcore.executables._TOOLS", tmp_path)
     monkeypatch.setenv("PATH", "")
     monkeypatch.setenv("HOME", str(tmp_path))
-    assert Finding("PASS", "nats-server", str(program)) in doctor._check_programs()
+    assert Finding("PASS", "nats", str(program)) in doctor._check_programs()
 
 
 def test_doctor_reports_missing_package(monkeypatch):
@@ -99,7 +100,7 @@ def test_doctor_reports_missing_package(monkeypatch):
     ],
 )
 def test_closed_or_full_standard_stream_causes_no_traceback(redirected, message):
-    command = f"{sys.executable} -m kvcore.cli.main kv --help {redirected}"
+    command = f"{shlex.quote(sys.executable)} -m kvcore.cli.main kv --help {redirected}"
     done = subprocess.run(
         ["sh", "-c", command], capture_output=True, text=True, timeout=HANG_S, check=False
     )

@@ -4,8 +4,8 @@ import gc
 
 import pytest
 
-from kvcore.cluster.docker import engine
 from kvcore.cluster.docker.engine import NoEngineError
+from kvcore.external_tools import explain_docker_error
 from kvcore.lab import Cluster
 
 
@@ -36,4 +36,4 @@ def test_missing_engine_error_suggests_remedy(monkeypatch: pytest.MonkeyPatch) -
 def test_diagnosis_matches_connection_error(
     error: str, host: str, is_installed: bool, message: str
 ) -> None:
-    assert message in engine.diagnose_error(error, host, is_installed=is_installed)
+    assert message in explain_docker_error(error, host, is_installed=is_installed)

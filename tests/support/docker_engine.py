@@ -8,12 +8,13 @@ KVCORE_REQUIRE=docker they fail.
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from kvcore.cluster.docker.engine import is_reachable
+from kvcore.external_tools import diagnose_docker
 from tests.support.require import find, skip_or_fail
 from tests.support.wait import HANG_S, eventually
 
@@ -40,12 +41,13 @@ def compose() -> list[str]:
 @contextmanager
 def _run_engine() -> Iterator[None]:
     """Ensure that an engine is reachable at DOCKER_HOST or the default socket."""
-    if is_reachable():
+    problem = diagnose_docker()
+    if not problem:
         yield
         return
     daemon = shutil.which("dockerd", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
-    if daemon is None or os.geteuid() != 0:
-        skip_or_fail("docker", "no container engine answers, and none can be started here")
+    if daemon is None or sys.platform != "linux" or os.geteuid() != 0:
+        skip_or_fail("docker", problem)
     assert daemon is not None
     with tempfile.TemporaryDirectory(prefix="kvcore-engine-") as directory:
         root = Path(directory)
@@ -59,7 +61,7 @@ def _run_engine() -> Iterator[None]:
         previous_host = os.environ.get("DOCKER_HOST")
         os.environ["DOCKER_HOST"] = host
         try:
-            eventually(lambda: process.poll() is not None or is_reachable())
+            eventually(lambda: process.poll() is not None or not diagnose_docker())
             if process.poll() is not None:
                 log_tail = (root / "log").read_text(errors="replace")[-1500:]
                 skip_or_fail("docker", f"dockerd did not start: {log_tail}")

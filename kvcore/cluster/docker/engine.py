@@ -9,18 +9,16 @@ process sees its pipe close and removes them (`reap`). If both are killed, `clea
 leftovers by label. Images are kept for reuse.
 """
 
-import gc
 import os
 import platform
-import shutil
 import sys
-import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import psutil
 
+from kvcore.external_tools import MissingToolError, connect_docker
 from kvcore.sim.errors import NoTracebackError
 
 CLUSTER = "kvcore.cluster"
@@ -30,7 +28,7 @@ _ALTERNATIVE = "In your own code, Cluster.processes(3) runs the same servers wit
 
 
 class NoEngineError(NoTracebackError):
-    """Docker is not reachable. The message explains how to fix it."""
+    """Docker is not usable. The message explains how to fix it."""
 
 
 @contextmanager
@@ -47,65 +45,13 @@ def connect(alternative: str = _ALTERNATIVE) -> Any:
     """Return a docker-py client for DOCKER_HOST or the local engine. The caller must close it.
 
     Raises:
-        NoEngineError: docker-py is not installed, or the engine is not reachable. In the second
-            case, the message ends with `alternative`.
+        NoEngineError: No engine can run Linux containers. The message ends with `alternative`.
     """
     try:
-        import docker
-        from docker.errors import DockerException
-    except ImportError as error:
-        raise NoEngineError(
-            "Clusters of containers need docker-py: pip install 'docker>=7.1'. "
-            "Without it, Cluster.processes(3) runs the same servers as plain processes."
-        ) from error
-    try:
-        client = docker.from_env(timeout=_ENGINE_SECONDS)
-        client.ping()
-    except DockerException as error:
-        host = os.environ.get("DOCKER_HOST", "")
-        is_installed = shutil.which("docker") is not None
-        advice = diagnose_error(str(error), host, is_installed=is_installed)
+        return connect_docker(_ENGINE_SECONDS)
+    except MissingToolError as error:
         # Hide the three nested exceptions that docker-py raises for a refused connection.
-        raise NoEngineError(f"Cannot reach Docker: {advice} {alternative}") from None
-    return client
-
-
-def is_reachable() -> bool:
-    """Return whether `connect` would succeed."""
-    # docker-py leaves a socket that failed to connect to the garbage collector.
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", ResourceWarning)
-        try:
-            connect().close()
-        except NoEngineError:
-            pass
-        else:
-            return True
-        gc.collect()
-    return False
-
-
-def diagnose_error(error: str, host: str, *, is_installed: bool) -> str:
-    """Turn a docker-py connection error into a diagnosis and a suggested fix."""
-    known = ("Permission denied", "No such file or directory", "Connection refused")
-    cause = next((phrase for phrase in known if phrase in error), "")
-    if cause == "Permission denied":
-        return (
-            "this user may not use Docker's socket (Permission denied). On Linux: "
-            'sudo usermod -aG docker "$USER", then log in again. It gives your user root rights.'
-        )
-    if host:
-        return f"DOCKER_HOST is {host} ({cause or error[:120]}). Correct it, or unset DOCKER_HOST."
-    if cause and not is_installed:
-        return (
-            "Docker does not seem to be installed. Install Docker Desktop or, on Debian and "
-            "Ubuntu, sudo apt install docker.io, then check that `docker info` works."
-        )
-    return (
-        f"Docker is not running ({cause or error[:120]}). Start it (Docker Desktop; or on Linux: "
-        "sudo systemctl start docker), then check that `docker info` works. If it does "
-        "already, set DOCKER_HOST to the endpoint that `docker context ls` marks with a star."
-    )
+        raise NoEngineError(f"{error} {alternative}") from None
 
 
 def build_labels(cluster: str) -> dict[str, str]:

@@ -23,10 +23,10 @@ from typing import Any
 
 from kvcore import executables
 from kvcore.cluster.programs import environment
+from kvcore.external_tools import DOCKERFILE, NO_CHECKOUT
 from kvcore.sim.errors import NoTracebackError
 
 ROOT = Path(__file__).resolve().parents[3]
-DOCKERFILE = ROOT / "docker" / "Dockerfile"
 BASE = "python:3.12-slim"
 NATS = "nats:2.15.2"
 LOCAL_NATS = "kvcore-nats:local"
@@ -91,10 +91,7 @@ def _pull(client: Any, tag: str, report: ProgressCallback) -> bool:
 
 def _ensure_kvcore(client: Any, report: ProgressCallback) -> str:
     if not DOCKERFILE.exists():
-        raise ImageError(
-            "The kvcore image is built from a checkout of the repository, but this installation "
-            "has no docker/Dockerfile. Clone the repository and run `make lab` there."
-        )
+        raise ImageError(NO_CHECKOUT)
     tag = f"kvcore:{_hash_files(_SOURCES)}"
     if not _has_image(client, tag):
         base = _ensure_base(client, report)

@@ -14,16 +14,16 @@ from pathlib import Path
 from tempfile import mkdtemp
 from typing import Any
 
-from kvcore import executables
 from kvcore.cluster.local.processes import LocalCluster
 from kvcore.cluster.local.server_process import ServerProcess
+from kvcore.external_tools import MissingToolError, find_nats_server
 from kvcore.sim.errors import NoTracebackError
 
 _DOCKER_ONLY = ("partition", "heal")
 
 
 class NoNatsServer(NoTracebackError):  # noqa: N818 - a setup notice, not a bug in the caller
-    """nats-server is not installed. The message explains how to install it."""
+    """nats-server is missing or too old. The message explains how to install it."""
 
 
 class NatsServerProcess(ServerProcess):
@@ -38,7 +38,7 @@ class NatsServerProcess(ServerProcess):
 
 
 class NatsProcessCluster(LocalCluster):
-    """A cluster of local nats-server processes. Raises `NoNatsServer` if none is installed."""
+    """A cluster of local nats-server processes. Raises `NoNatsServer` if none is usable."""
 
     backend = "nats-processes"
 
@@ -47,14 +47,11 @@ class NatsProcessCluster(LocalCluster):
     ) -> None:
         if servers < 1:
             raise ValueError("a cluster needs at least one server")
-        program = next(executables.find_executables("nats-server"), None)
-        if program is None:
-            raise NoNatsServer(
-                "There is no nats-server on PATH, in ~/go/bin or in .tools/bin. Install it: "
-                "go install github.com/nats-io/nats-server/v2@v2.15.2, or download it from "
-                "https://github.com/nats-io/nats-server/releases. Without it, "
-                "Cluster.processes(3) runs kvcore's own servers."
-            )
+        try:
+            program = find_nats_server()
+        except MissingToolError as error:
+            alternative = "Without it, Cluster.processes(3) runs kvcore's own servers."
+            raise NoNatsServer(f"{error} {alternative}") from None
         directory = Path(mkdtemp(prefix="kvcore-nats-"))
         make = partial(NatsServerProcess, program=program)
         super().__init__(servers, directory, flags, make=make, auxiliary=auxiliary)
