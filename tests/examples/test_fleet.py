@@ -3,26 +3,20 @@
 import asyncio
 import json
 import os
-import runpy
 import subprocess
 import sys
 from contextlib import closing
-from unittest.mock import AsyncMock
 from urllib.error import HTTPError
 
 import nats
 import pytest
-from nats.js.errors import NoKeysError
 
-from kvcore.cluster import run_isolated
-from tests.support.fleet_example import HOME, FleetExample
+from tests.support.fleet_example import CONFIG, HOME, RELEASE, FleetExample
 from tests.support.require import require
 from tests.support.wait import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.nats, pytest.mark.xdist_group("fleet")]
+pytestmark = [pytest.mark.slow, pytest.mark.nats]
 
-CONFIG = {"version": 7, "timeout": 2, "retries": 5, "cache_mb": 96}
-RELEASE = {"stable": CONFIG, "next": None, "share": 0, "by": "somebody"}
 INVALID = {
     "no JSON": b"{",
     "nothing": b"",
@@ -44,13 +38,12 @@ INVALID = {
 }
 
 
-@pytest.fixture(
-    scope="module", params=["processes", pytest.param("nats-processes", marks=pytest.mark.repeat)]
-)
-def example(request, tmp_path_factory):
+@pytest.fixture(params=["processes", pytest.param("nats-processes", marks=pytest.mark.repeat)])
+def example(request, tmp_path):
+    """A new fleet for each test, because tests kill servers and change the release."""
     if request.param == "nats-processes":
         require("go")
-    with closing(FleetExample(request.param, tmp_path_factory.mktemp("fleet") / "log")) as example:
+    with closing(FleetExample(request.param, tmp_path / "log")) as example:
         yield example
 
 
@@ -66,11 +59,11 @@ def test_good_config_rolls_out_and_bad_config_rolls_back(example):
     assert "v3 for 100 %" not in table
 
 
-@pytest.mark.parametrize("header", [{"Host": "evil.example"}, {"Origin": "http://evil.example"}])
-def test_dashboard_rejects_other_websites(example, header):
-    with pytest.raises(HTTPError, match="403") as raised:
-        example.press("restart", **header)
-    raised.value.close()
+def test_dashboard_rejects_other_websites(example):
+    for header in ({"Host": "evil.example"}, {"Origin": "http://evil.example"}):
+        with pytest.raises(HTTPError, match="403") as raised:
+            example.press("restart", **header)
+        raised.value.close()
 
 
 def test_services_reject_invalid_releases(example):
@@ -88,8 +81,7 @@ def test_services_reject_invalid_releases(example):
 
     before = example.versions()
     asyncio.run(put_each(INVALID))
-    version = max(before.values()) + 2  # skip the version that was rolled back
-    assert example.roll_out("good", version) == f"v{version}: done."
+    assert example.roll_out("good", 2) == "v2: done."
 
 
 def test_services_follow_recreated_bucket(example):
@@ -100,36 +92,24 @@ def test_services_follow_recreated_bucket(example):
         await js.create_key_value(bucket="fleet")
         await connection.close()
 
-    async def put():
+    async def put(version):
         connection = await nats.connect(example.servers)
         try:
             kv = await connection.jetstream().key_value("fleet")
-            return await kv.put("release", json.dumps(RELEASE).encode())
+            release = RELEASE | {"stable": CONFIG | {"version": version}}
+            return await kv.put("release", json.dumps(release).encode())
         except nats.errors.Error:  # the new bucket has not propagated to this server yet
             return 0
         finally:
             await connection.close()
 
+    def deploy(version):
+        eventually(lambda: asyncio.run(put(version)))
+        eventually(lambda: set(example.versions().values()) == {version})
+
+    deploy(6)  # at a higher revision than the new bucket's first
     asyncio.run(recreate_bucket())
-    eventually(lambda: asyncio.run(put()))
-    eventually(lambda: set(example.versions().values()) == {7})
-
-
-def test_operator_does_not_trust_an_empty_history(monkeypatch):
-    monkeypatch.syspath_prepend(HOME)
-    fetch_latest = runpy.run_path(str(HOME / "rollout.py"))["fetch_latest"]
-
-    async def scenario(cluster):
-        kv = await (await cluster.connect()).jetstream().create_key_value(bucket="fleet", history=5)
-        assert (await fetch_latest(kv))[1] == 0
-        revision = await kv.put("release", json.dumps(RELEASE).encode())
-        kv.history = AsyncMock(side_effect=[NoKeysError(), await kv.history("release")])
-        assert await fetch_latest(kv) == (RELEASE, revision)
-        del kv.history
-        await kv.delete("release")
-        assert await fetch_latest(kv) == (RELEASE, revision + 1)
-
-    run_isolated(scenario, seed=1)
+    deploy(7)
 
 
 KNOWN = {"release": RELEASE, "revision": 12, "confirmed_at": 1.5}

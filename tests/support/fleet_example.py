@@ -12,6 +12,8 @@ from tests.support.wait import eventually
 
 HOME = ROOT / "course" / "examples" / "fleet"
 NAMES = {f"{zone}{number}" for zone in "abc" for number in (1, 2, 3)}
+CONFIG = {"version": 7, "timeout": 2, "retries": 5, "cache_mb": 96}
+RELEASE = {"stable": CONFIG, "next": None, "share": 0, "by": "somebody"}
 
 
 class FleetExample:

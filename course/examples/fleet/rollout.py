@@ -28,6 +28,7 @@ BAKE_SECONDS = 2.0  # how long a service must stay healthy on a new version
 STAGE_TIMEOUT_SECONDS = 15.0  # a stage that takes longer is rolled back
 SILENCE_SECONDS = 2.0  # a service that has not reported for this long is presumed down
 RETRY_SECONDS = 0.5
+HISTORY_TIMEOUT_SECONDS = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +83,13 @@ class Monitor:
         return True if is_proven and all(is_proven) else None
 
 
+async def read_history(kv: KeyValue) -> list[KeyValue.Entry]:
+    """Return the key's entries, oldest first, or raise TimeoutError."""
+    # Without a timeout, `history` can wait forever if the leader crashes during the call.
+    async with asyncio.timeout(HISTORY_TIMEOUT_SECONDS):
+        return await kv.history(KEY)
+
+
 async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
     """Write a release with compare-and-set. Return its revision, or None on a conflict.
 
@@ -92,11 +100,11 @@ async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
         raise ValueError("; ".join(errors))
     value = json.dumps(release).encode()
     while True:
-        with suppress(Error):
+        with suppress(Error, TimeoutError):
             try:
                 return await kv.update(KEY, value, last=revision)
             except KeyWrongLastSequenceError:
-                own_writes = [entry for entry in await kv.history(KEY) if entry.value == value]
+                own_writes = [entry for entry in await read_history(kv) if entry.value == value]
                 return own_writes[0].revision if own_writes else None
         await asyncio.sleep(RETRY_SECONDS)
 
@@ -104,13 +112,14 @@ async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
 async def fetch_latest(kv: KeyValue) -> tuple[Release, int]:
     """Return the latest valid release and the key's revision, retrying until a server replies."""
     while True:
-        with suppress(Error):  # includes NoKeysError, which nats-py can raise for an existing key
+        # Error includes NoKeysError, which nats-py can raise for an existing key.
+        with suppress(Error, TimeoutError):
             try:
                 await kv.get(KEY)
             except KeyNotFoundError as error:
                 if error.entry is None:  # a deleted key still has a history
                     return BUILT_IN, 0
-            history = await kv.history(KEY)
+            history = await read_history(kv)
             valid = [release for entry in history if (release := parse_release(entry.value))]
             return valid[-1] if valid else BUILT_IN, history[-1].revision
         await asyncio.sleep(RETRY_SECONDS)

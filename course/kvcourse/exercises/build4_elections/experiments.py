@@ -53,7 +53,8 @@ async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple
         if leader:
             await cluster.restart(leader)
         await asyncio.sleep(1)
-    stored = await kv.keys()
+    async with asyncio.timeout(10):  # `keys` can wait forever after a leader change
+        stored = await kv.keys()
     return len(acked), len(set(acked) & set(stored))
 
 

@@ -270,7 +270,8 @@ async def _defer_final_history(kv: KeyValue) -> DeferredDiagram:
 @solution
 async def outcome_of_read(kv, key, my_value, revision):
     """Look for the update directly after `revision` in the key's history."""
-    entries = await kv.history(key)
+    async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
+        entries = await kv.history(key)
     if any(entry.value == my_value for entry in entries):
         return "done"
     revisions = [entry.revision for entry in entries]
@@ -282,8 +283,10 @@ async def outcome_of_read(kv, key, my_value, revision):
 @solution
 async def outcome_of_force_outcome(kv, key, my_value, revision):
     """Read the history. If the key is unchanged, rewrite it to fence off the delayed update."""
+    async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
+        entries = await kv.history(key)
     previous_revision = None
-    for entry in await kv.history(key):
+    for entry in entries:
         if entry.value == my_value:
             return "done"
         if entry.revision > revision:

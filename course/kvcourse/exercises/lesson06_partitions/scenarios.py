@@ -1,6 +1,8 @@
 """Simulated partitions of a five-server cluster, for lesson 06 and its checks."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
 
 import nats.errors
 import nats.js.errors
@@ -17,6 +19,9 @@ SERVERS_COUNT = 5
 HISTORY = 64
 ACKED, ERROR, UNKNOWN = "acked", "error", "unknown"
 _RETRY_SECONDS = 0.1
+_LISTING_TIMEOUT_SECONDS = 10
+
+T = TypeVar("T")
 
 
 class PartitionScenario:
@@ -79,21 +84,21 @@ async def entries_of(kv: KeyValue, key: str) -> list[KeyValue.Entry]:
 
     The list is empty if the key was never written.
     """
-    while True:
-        try:
-            return list(await kv.history(key))
-        except nats.js.errors.NoKeysError:
-            return []
-        except nats.errors.Error:
-            await asyncio.sleep(_RETRY_SECONDS)
+    return await _retry_listing(lambda: kv.history(key))
 
 
 async def keys_of(kv: KeyValue) -> list[str]:
     """Return the bucket's sorted keys, retrying until the read succeeds."""
+    return sorted(await _retry_listing(kv.keys))
+
+
+async def _retry_listing(read: Callable[[], Awaitable[list[T]]]) -> list[T]:
     while True:
         try:
-            return sorted(await kv.keys())
+            # `history` and `keys` can wait forever if the leader crashes during the call.
+            async with asyncio.timeout(_LISTING_TIMEOUT_SECONDS):
+                return await read()
         except nats.js.errors.NoKeysError:
             return []
-        except nats.errors.Error:
+        except (nats.errors.Error, TimeoutError):
             await asyncio.sleep(_RETRY_SECONDS)

@@ -322,7 +322,8 @@ def _defer_history(timeline: KeyTimeline, timestamp: datetime) -> DeferredDiagra
 async def as_of_walk_back(kv, key, t):
     """Scan backward to the newest entry that existed at t."""
     try:
-        entries = await kv.history(key)
+        async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
+            entries = await kv.history(key)
     except NoKeysError:
         return None
     for entry in reversed(entries):
@@ -340,7 +341,8 @@ async def as_of_play_forward(kv, key, t):
     limit = (await kv.status()).history
     entries = []
     with suppress(NoKeysError):
-        entries = await kv.history(key)
+        async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
+            entries = await kv.history(key)
     complete = len(entries) < limit and not (entries and entries[0].operation == "PURGE")
     value = None if complete else UNKNOWABLE
     for entry in entries:

@@ -253,7 +253,8 @@ def _diagnose_wrong_value(new_value: bytes | None, case: UndeleteCase) -> str:
 async def undelete_through_history(js, kv, key):
     """Scan kv.history backward, skipping delete tombstones."""
     try:
-        entries = await kv.history(key)
+        async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
+            entries = await kv.history(key)
     except NoKeysError:
         return "no trace"
     if entries[-1].operation is None:

@@ -124,7 +124,8 @@ async def _list_keys(cluster: BaseCluster) -> list[str]:
         try:
             kv: KeyValue = await client.jetstream().key_value("desk")
             await kv.put("probe", b"")
-            return list(await kv.keys())
+            async with asyncio.timeout(5):  # `keys` can wait forever after a leader change
+                return list(await kv.keys())
         except NotFoundError:
             return []
         except (NatsError, TimeoutError):

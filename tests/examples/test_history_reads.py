@@ -1,0 +1,82 @@
+"""Code that reads a key's history copes with nats-py's empty results and endless waits."""
+
+import asyncio
+import json
+import runpy
+from functools import partial
+from unittest.mock import AsyncMock
+
+import pytest
+from nats.errors import Error
+from nats.js.errors import NoKeysError
+
+from kvcore.cluster import run_isolated
+from kvcourse.exercises.lesson06_partitions.scenarios import entries_of, keys_of
+from tests.support.fleet_example import HOME, RELEASE
+
+VALUE = json.dumps(RELEASE).encode()
+CRASH_DELAYS = [step / 1000 for step in range(12)]  # seconds; they span all requests of a read
+
+
+@pytest.fixture
+def rollout(monkeypatch):
+    monkeypatch.syspath_prepend(HOME)
+    return runpy.run_path(str(HOME / "rollout.py"))
+
+
+async def crash_leader_during(read, delay, cluster):
+    js = (await cluster.connect(server="n2")).jetstream()
+    kv = await js.create_key_value(bucket="fleet", history=5, replicas=3)
+    await cluster.move_leader("fleet", "n1")
+    await kv.put("release", VALUE)
+    task = asyncio.create_task(read(kv))
+    await asyncio.sleep(delay)
+    await cluster.crash("n1")
+    await asyncio.wait([task], timeout=30)
+    if task.cancel():
+        return "still waiting"
+    return "failed" if isinstance(task.exception(), Error) else task.result()
+
+
+def read_during_crashes(read):
+    for delay in CRASH_DELAYS:
+        yield run_isolated(partial(crash_leader_during, read, delay), seed=1, servers=3)
+
+
+def test_nats_py_history_hangs_when_the_leader_crashes():
+    assert "still waiting" in read_during_crashes(lambda kv: kv.history("release"))
+
+
+def test_fetch_latest_survives_a_leader_crash(rollout):
+    for result in read_during_crashes(rollout["fetch_latest"]):
+        assert result == (RELEASE, 1)
+
+
+def test_publish_finds_its_own_write_despite_a_leader_crash(rollout):
+    assert set(read_during_crashes(lambda kv: rollout["publish"](kv, RELEASE, 0))) == {1}
+
+
+def test_entries_of_survives_a_leader_crash():
+    for entries in read_during_crashes(lambda kv: entries_of(kv, "release")):
+        assert [entry.value for entry in entries] == [VALUE]
+
+
+def test_keys_of_survives_a_leader_crash():
+    for keys in read_during_crashes(keys_of):
+        assert keys == ["release"]
+
+
+def test_operator_does_not_trust_an_empty_history(rollout):
+    fetch_latest = rollout["fetch_latest"]
+
+    async def scenario(cluster):
+        kv = await (await cluster.connect()).jetstream().create_key_value(bucket="fleet", history=5)
+        assert (await fetch_latest(kv))[1] == 0
+        revision = await kv.put("release", json.dumps(RELEASE).encode())
+        kv.history = AsyncMock(side_effect=[NoKeysError(), await kv.history("release")])
+        assert await fetch_latest(kv) == (RELEASE, revision)
+        del kv.history
+        await kv.delete("release")
+        assert await fetch_latest(kv) == (RELEASE, revision + 1)
+
+    run_isolated(scenario, seed=1)
