@@ -11,8 +11,7 @@ An image whose leader commits without a quorum shows that the scenario detects l
 import asyncio
 import io
 import tarfile
-from collections.abc import Awaitable, Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -27,7 +26,7 @@ from kvcore.cluster import BaseCluster
 from kvcore.cluster.docker import images
 from kvcore.cluster.docker.engine import connect
 from kvcore.lab import Cluster
-from tests.support.require import missing, require
+from tests.support.require import require
 from tests.support.wait import HANG_S
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("containers")]  # one engine for all
@@ -140,9 +139,9 @@ async def wait_for_leader(cluster: BaseCluster) -> str:
     return await cluster.leader(BUCKET)
 
 
-def run_on_image(image: str, *, cut: bool = True, auxiliary: bool = False) -> PartitionTranscript:
+def run_on_image(image: str, *, cut: bool = True) -> PartitionTranscript:
     async def main() -> PartitionTranscript:
-        async with Cluster.docker(3, image=image, auxiliary=auxiliary) as cluster:
+        async with Cluster.docker(3, image=image) as cluster:
             return await run_scenario(cluster, cut=cut)
 
     return asyncio.run(main())
@@ -157,14 +156,6 @@ EXPECTED = [
     "at the old leader: a put is acked",
     "acked and not there: 0",
 ]
-
-
-@pytest.fixture(scope="module", autouse=True)  # its sockets stay open during every test
-def nats_story() -> Iterator[Future[PartitionTranscript] | None]:
-    """Run the scenario on nats-server in the background, because its timeouts take 30 seconds."""
-    with ThreadPoolExecutor(1) as pool:
-        is_here = not missing("go")
-        yield pool.submit(run_on_image, "nats", auxiliary=True) if is_here else None
 
 
 def test_isolated_leader_rejects_writes_while_majority_continues() -> None:
@@ -207,8 +198,7 @@ def build_buggy_image(client) -> None:
     client.images.build(fileobj=context, custom_context=True, tag=BUGGY_IMAGE, rm=True)
 
 
-def test_nats_server_behaves_the_same_under_partition(
-    nats_story: Future[PartitionTranscript],
-) -> None:
+@pytest.mark.repeat
+def test_nats_server_behaves_the_same_under_partition() -> None:
     require("go")
-    assert nats_story.result().lines == EXPECTED
+    assert run_on_image("nats").lines == EXPECTED

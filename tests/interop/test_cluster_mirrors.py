@@ -6,14 +6,13 @@ import pytest
 
 from tests.support.real_cluster import ConfiguredCluster, cluster
 from tests.support.require import require
+from tests.support.servers import KIND_PARAMS
 from tests.support.wait import eventually
 
 pytestmark = pytest.mark.nats
 
-KINDS = ("kvcore", "nats-server")
 
-
-@pytest.fixture(scope="module", params=KINDS)
+@pytest.fixture(scope="module", params=KIND_PARAMS)
 def servers(request) -> Iterator[ConfiguredCluster]:
     require("go")
     with cluster(request.param) as found:

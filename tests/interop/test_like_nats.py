@@ -38,7 +38,9 @@ on_both = pytest.mark.parametrize(
     "run",
     [
         pytest.param(run_simulated, id="sim"),
-        pytest.param(run_on_nats, id="nats", marks=[pytest.mark.nats, pytest.mark.serial]),
+        pytest.param(
+            run_on_nats, id="nats", marks=[pytest.mark.nats, pytest.mark.serial, pytest.mark.repeat]
+        ),
     ],
 )
 

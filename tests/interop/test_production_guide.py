@@ -118,6 +118,7 @@ def test_migration_placement_backup_and_restore_commands(shell, tmp_path):
         scratch.kill()
 
 
+@pytest.mark.repeat
 def test_cross_region_mirror_forwards_puts_to_origin(tmp_path):
     (way,) = free_ports(1)
     hub = servers.start("nats-server", tmp_path / "hub", config=_HUB.format(way=way), name="hub")

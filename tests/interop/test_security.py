@@ -20,7 +20,7 @@ import pytest
 from tests.support.certificates import Authority, CertificatePair
 from tests.support.raw_client import RawClient
 from tests.support.require import require
-from tests.support.servers import KINDS, ServerUnderTest, running
+from tests.support.servers import KIND_PARAMS, ServerUnderTest, running
 from tests.support.wait import HANG_S
 
 pytestmark = pytest.mark.nats
@@ -89,7 +89,7 @@ def pub(words: str, payload: str = "") -> str:
     return f"PUB {words} {len(payload)}\r\n{payload}\r\n"
 
 
-@pytest.fixture(scope="module", params=KINDS)
+@pytest.fixture(scope="module", params=KIND_PARAMS)
 def guarded(request: pytest.FixtureRequest) -> Iterator[ServerUnderTest]:
     if request.param == "nats-server":
         require("go")
@@ -244,7 +244,7 @@ def test_nats_py_authenticates_with_nkey_and_reports_violations(guarded: ServerU
 # Guests.
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", KIND_PARAMS)
 def test_anonymous_client_becomes_no_auth_user(kind: str) -> None:
     if kind == "nats-server":
         require("go")
@@ -303,7 +303,7 @@ async def put_and_get(url: str, context: ssl.SSLContext, *, first: bool = False)
     return value
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", KIND_PARAMS)
 @pytest.mark.parametrize("first", [False, True])
 def test_nats_py_connects_over_tls(
     kind: str, first: bool, authority: Authority, pair: CertificatePair
@@ -319,7 +319,7 @@ def test_nats_py_connects_over_tls(
             asyncio.run(put_and_get(url, ssl.create_default_context(), first=first))
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", KIND_PARAMS)
 def test_tls_verify_requires_trusted_client_certificate(
     kind: str, authority: Authority, pair: CertificatePair, tmp_path: Path
 ) -> None:
@@ -339,7 +339,7 @@ def test_tls_verify_requires_trusted_client_certificate(
                 asyncio.run(put_and_get(url, context))
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", KIND_PARAMS)
 def test_plaintext_client_is_disconnected(
     kind: str, authority: Authority, pair: CertificatePair
 ) -> None:
@@ -357,7 +357,7 @@ def test_plaintext_client_is_disconnected(
         assert b"PONG" not in wire.buffer
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", KIND_PARAMS)
 @pytest.mark.parametrize("first", [False, True])
 def test_tls_handshake_times_out(
     kind: str, first: bool, authority: Authority, pair: CertificatePair

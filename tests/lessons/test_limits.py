@@ -10,11 +10,9 @@ from kvcore.cluster import run_isolated
 from kvcore.lab.checks.answers import right_answers
 from kvcourse.exercises.lesson12_limits import a_full_stream, b_live_settings
 from tests.support.require import require
-from tests.support.servers import running
+from tests.support.servers import KIND_PARAMS, running
 
-each_server = pytest.mark.parametrize(
-    "kind", ["kvcore", pytest.param("nats-server", marks=pytest.mark.nats)]
-)
+each_server = pytest.mark.parametrize("kind", KIND_PARAMS)
 
 
 def run_on(kind, script):

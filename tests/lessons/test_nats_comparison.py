@@ -34,7 +34,7 @@ from tests.support.stale_reads import (
 from tests.support.wait import HANG_S
 
 ROOT = Path(__file__).resolve().parents[2]
-KINDS = ("kvcore", "nats")
+KINDS = ("kvcore", pytest.param("nats", marks=pytest.mark.repeat))
 THREE = ("n1", "n2", "n3")
 
 
@@ -341,6 +341,7 @@ async def longest_silence(nc):
 
 
 @pytest.mark.nats
+@pytest.mark.repeat
 def test_nats_server_quorum_loss_and_election():
     observed = run_scenario("nats", 3, lambda cluster: lost_quorum(cluster, "nats"))
     assert observed["leader"] in THREE
@@ -367,12 +368,17 @@ def test_kvcore_quorum_loss_and_election():
 
 @pytest.mark.nats
 @pytest.mark.slow
-def test_direct_get_after_ack_is_stale_only_on_nats_server():
+@pytest.mark.repeat
+def test_direct_get_after_ack_can_be_stale_on_nats_server():
     async def scenario(cluster):
         return await count_puts_until_stale(cluster, is_direct=True, max_puts=30_000)
 
     assert get_expected("after", "nats") == "sometimes a stale value"
     assert run_scenario("nats", 3, scenario) > 0
+
+
+@pytest.mark.slow
+def test_direct_get_after_ack_is_current_on_kvcore():
     assert get_expected("after", "kvcore") == "the new value"
     assert (
         run_isolated(
@@ -384,7 +390,8 @@ def test_direct_get_after_ack_is_stale_only_on_nats_server():
 
 @pytest.mark.nats
 @pytest.mark.slow
-def test_deposed_leader_serves_stale_read_only_on_nats_server():
+@pytest.mark.repeat
+def test_deposed_leader_serves_stale_read_on_nats_server():
     """About one attempt in five reads a stale value, so 40 attempts suffice."""
 
     async def scenario(cluster):
@@ -394,6 +401,10 @@ def test_deposed_leader_serves_stale_read_only_on_nats_server():
         return "never an older one"
 
     assert run_scenario("nats", 3, scenario) == get_expected("replaced", "nats")
+
+
+@pytest.mark.slow
+def test_deposed_leader_serves_no_stale_read_on_kvcore():
     assert get_expected("replaced", "kvcore") == "the new value, or no answer"
     for seed in range(1, 6):
         assert run_isolated(read_from_deposed_leader, seed=seed, servers=3) in ("12", "no answer")

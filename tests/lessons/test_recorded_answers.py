@@ -105,6 +105,7 @@ def record_on_new_servers():
 
 @pytest.mark.nats
 @pytest.mark.slow
+@pytest.mark.repeat
 def test_recorded_replica_status_matches_nats_server():
     require("go")
     recorded = a_replica_health.load_replies()

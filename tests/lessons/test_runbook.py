@@ -13,7 +13,7 @@ from tests.support.real_cluster import ConfiguredCluster
 from tests.support.require import ROOT, program, require
 from tests.support.wait import HANG_S, eventually
 
-pytestmark = [pytest.mark.nats, pytest.mark.serial]
+pytestmark = [pytest.mark.nats, pytest.mark.serial, pytest.mark.repeat]
 
 GUIDE = (ROOT / "docs" / "production.md").read_text(encoding="utf-8")
 FOUNDERS = ("n1", "n2", "n3")

@@ -12,7 +12,7 @@ from kvcore.server.config.settings import SettingsError, read
 from kvcore.server.main import serve
 from scripts.options_table import PAGE, render_page
 from tests.support.raw_client import RawClient
-from tests.support.servers import KINDS, running
+from tests.support.servers import KIND_PARAMS, running
 
 # The bcrypt hash of "right".
 HASH = "$2a$04$W.dWe/Rp8q2qa.CiU8qWLeacz3tuFhYNwBaagMnWjTRkifX6.qx2e"
@@ -202,7 +202,7 @@ def log_in(server, password):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", KIND_PARAMS)
 def test_included_unquoted_hash_protects_a_real_server(kind, tmp_path):
     (tmp_path / "more.conf").write_text(f"authorization {{ user: a, pass: {HASH}, timeout: 600 }}")
     config = 'write_deadline: "10s"\ninclude ./more.conf\n'
@@ -212,7 +212,7 @@ def test_included_unquoted_hash_protects_a_real_server(kind, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", KIND_PARAMS)
 @pytest.mark.parametrize(
     ("forbidden", "allowed", "code"), [("memory", "file", 10028), ("file", "memory", 10047)]
 )

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import psutil
+import pytest
 
 from kvcore.cluster.local.server_process import SERVE_COMMAND, ServerProcess
 from kvcore.cluster.local.watchdog import Watchdog
@@ -25,6 +26,8 @@ from tests.support.require import program
 from tests.support.wait import eventually
 
 KINDS = ("kvcore", "nats-server")
+# For a test of one server at a time. On nats-server, it can't detect a regression in kvcore.
+KIND_PARAMS = ("kvcore", pytest.param("nats-server", marks=[pytest.mark.nats, pytest.mark.repeat]))
 
 
 class ServerFailedError(AssertionError):
