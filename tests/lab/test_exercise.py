@@ -265,6 +265,11 @@ def test_use_regrades_changed_answer_without_counting_attempt(capsys):
     assert progress_file.exercise("90a").attempts == 0
 
 
+def test_use_regrades_an_answer_that_passed_only_one_seed():
+    assert check("90a", square, seed=2)
+    assert use("90a", square) is not square
+
+
 def test_a_result_at_the_end_of_a_cell_displays_nothing_more():
     result = check("90a", double)
     assert result._ipython_display_() is None

@@ -1,11 +1,12 @@
 """After a crash the surviving state is a prefix of the batches, and at least the synced ones."""
 
+from copy import deepcopy
 from random import Random
 
 import pytest
 
 from kvcore.storage.appendfile import AppendFile
-from kvcore.storage.base import StorageError
+from kvcore.storage.base import Batch, StorageError
 from tests.support.stores import (
     TINY_FLOOR_BYTES,
     PowerCutDirectory,
@@ -65,3 +66,24 @@ def test_recovered_state_is_durable():
         first = contents(AppendFile(disk, TINY_FLOOR_BYTES))
         disk.power_cut()
         assert contents(AppendFile(disk, TINY_FLOOR_BYTES)) == first
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_log_compacted_during_an_fsync_is_kept_until_its_copies_are_durable(seed):
+    disk, _ = simulated(seed)
+    store = AppendFile(disk, TINY_FLOOR_BYTES)
+    store.write(Batch([(b"cold", bytes(3000))]))
+    sync_file = store._sync_file
+
+    def sync_then_write(records):
+        sync_file(records)
+        if not store._lock.locked():  # the event loop's thread can write, and so compact, here
+            store.write(Batch([(b"hot", bytes(200))]))
+
+    store._sync_file = sync_then_write
+    for _ in range(100):
+        store.write(Batch([(b"other", b"x")]))
+        store.sync()
+        survivor = deepcopy(disk)
+        survivor.power_cut()
+        assert AppendFile(survivor, TINY_FLOOR_BYTES).get(b"cold") == bytes(3000)
