@@ -33,6 +33,7 @@ else:  # only the `course` extra is installed
 
 
 os.environ["KVCOURSE_PROGRESS"] = "off"
+os.environ["KVCOURSE_RECORDED"] = "off"
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # servers and kernels start faster
 
 
@@ -41,6 +42,7 @@ def pytest_configure(config: pytest.Config) -> None:
         is_named = config.args_source is config.ArgsSource.ARGS
         left_out = ("soak",) if is_named else NOT_FAST
         config.option.markexpr = " and ".join(f"not {mark}" for mark in left_out)
+    config.option.maxworkerrestart = "0"  # a new worker would retry the test that hung or crashed
     for name in [name for name in os.environ if name.startswith(("MAKE", "MFLAGS"))]:
         del os.environ[name]  # so that a test can run make
     # A shell's background jobs ignore Ctrl-C, and so would the processes that tests interrupt.
