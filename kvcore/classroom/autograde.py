@@ -43,7 +43,7 @@ _CELL_TIME_SHARE = 0.2  # of the notebook's time limit, so that one endless cell
 _MAX_OUTPUTS = 20
 _IMPORT_SCORING = f"import {scoring.__name__} as _scoring"
 _IMPORT_ERROR = re.compile("ImportError|ModuleNotFoundError|FileNotFoundError")
-# Solutions are in modules such as `a_store`. The fleet example implements lesson 16's components.
+# Solutions are in modules such as `a_lock`. The fleet example implements lesson 16's components.
 _SOLUTION_ACCESS = r"right_answers|import_exercise|getsource|examples.fleet|kvcourse.*\b[a-z]_[a-z]"
 _PER_STUDENT_EXERCISES = ("13b", "13c")
 

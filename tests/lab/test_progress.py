@@ -5,6 +5,7 @@ import re
 import pytest
 
 from kvcore.lab import check, hint, progress, progress_file
+from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.lessons import MANIFEST
 
 
@@ -170,6 +171,7 @@ def test_progress_counts_by_part(file, capsys):
     progress_file.add_attempt("08a", passed=False)
     progress()
     _, _, first, second, *others = capsys.readouterr().out.splitlines()
-    assert re.fullmatch(r"Part I: .* 1 of 13", first)
+    total = sum(exercise_id < "08" for exercise_id in list_exercise_ids())
+    assert re.fullmatch(rf"Part I: .* 1 of {total}", first)
     assert re.fullmatch(r"Part II: .* 0 of \d+ +08a", second)
     assert len(others) == 3
