@@ -1,5 +1,6 @@
 # Builds the course as a web site and publishes it on GitHub Pages, whenever main changes.
-# In the repository's settings, under Pages, choose "GitHub Actions" as the source.
+# In the repository's settings, under Pages, choose "GitHub Actions" as the source. Until then, the jobs
+# are skipped.
 name: site
 on:
   push:
@@ -12,16 +13,17 @@ concurrency:
   cancel-in-progress: true
 jobs:
   build:
+    if: github.event.repository.has_pages
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: "22"
       - run: pip install uv && make site
@@ -30,7 +32,7 @@ jobs:
         env:
           KVCORE_ONLINE: "1"
           KVCORE_REQUIRE: browser,node
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@v5
         with:
           path: build/site
   publish: # the only job that may write, and it runs none of the project's code
@@ -45,4 +47,4 @@ jobs:
       url: ${{ steps.published.outputs.page_url }}
     steps:
       - id: published
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5

@@ -18,19 +18,19 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: ${{ inputs.minutes }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.13"   # the minimum for nats-core
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version: ">=1.25"
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: "22"
       - run: sudo apt-get update && sudo apt-get install -y chromium strace && pip install uv
       - run: make ${{ inputs.make-args }}
         env:
-          KVCORE_REQUIRE: go,browser,strace,node,rocksdb,docker,newer-python
+          KVCORE_REQUIRE: git,go,browser,strace,node,rocksdb,docker,newer-python
