@@ -321,9 +321,8 @@ def test_kvcore_kv_and_nats_alias_are_equivalent(server, tmp_path):
     direct = [sys.executable, "-m", "kvcore.cli.main", "kv"]
     assert "names\n" in run(direct, server, "ls", "-n")[1]
     link = tmp_path / "nats"
-    link.write_text(f"#!{sys.executable}\nfrom kvcore.cli.main import main\nmain()\n")
-    link.chmod(0o755)
-    assert "names\n" in run([str(link)], server, "kv", "ls", "-n")[1]
+    link.write_text("from kvcore.cli.main import main\nmain()\n")
+    assert "names\n" in run([sys.executable, str(link)], server, "kv", "ls", "-n")[1]
 
 
 def test_rejects_unsupported_nats_commands(server):

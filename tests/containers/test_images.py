@@ -13,6 +13,7 @@ from tests.support.require import program, require
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="images are made on Linux")
 
 
+@pytest.mark.skipif(not shutil.which("ldd"), reason="needs ldd")
 def test_lists_shared_libraries_and_loader_of_dynamic_binary() -> None:
     brought = images.list_libraries(sys.executable)
     assert any("libc" in Path(path).name for path in brought)

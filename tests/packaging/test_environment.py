@@ -9,6 +9,7 @@ import pytest
 import yaml
 from packaging.requirements import Requirement
 
+from scripts.check_wheels import PYTHONS
 from tests.support.require import find, program, require
 from tests.support.wait import HANG_S
 
@@ -45,11 +46,19 @@ def test_environment_yml_matches_pyproject():
 def test_constraints_pin_every_dependency_within_its_range():
     lines = (ROOT / "scripts/constraints.txt").read_text().splitlines()
     pins = [Requirement(line) for line in lines if not line.startswith("#")]  # rejects index URLs
-    versions = {pin.name: str(pin.specifier).removeprefix("==") for pin in pins}
-    for group in (PROJECT["dependencies"], *PROJECT["optional-dependencies"].values()):
-        for dependency in map(Requirement, group):
-            assert dependency.name in versions, "run `make constraints`"
-            assert versions[dependency.name] in dependency.specifier, "run `make constraints`"
+    groups = (PROJECT["dependencies"], *PROJECT["optional-dependencies"].values())
+    for dependency in (Requirement(text) for group in groups for text in group):
+        versions = [str(pin.specifier).lstrip("=") for pin in pins if pin.name == dependency.name]
+        assert any(dependency.specifier.filter(versions)), f"{dependency}: run `make constraints`"
+
+
+def test_installer_readme_and_workflow_name_the_supported_pythons():
+    oldest, *_, newest = PYTHONS
+    assert PROJECT["requires-python"] == f">={oldest}"
+    assert f"oldest={oldest[2:]} newest={newest[2:]}" in (ROOT / "scripts/install.sh").read_text()
+    assert f"Python {oldest} to {newest}" in (ROOT / "README.md").read_text()
+    workflow = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())
+    assert workflow["jobs"]["test"]["strategy"]["matrix"]["python"] == PYTHONS
 
 
 @pytest.mark.slow
@@ -66,17 +75,26 @@ def test_environment_yml_resolves_on_conda_forge(tmp_path):
     assert done.returncode == 0, done.stderr
 
 
+# The container images have their own /home/kvcore and /opt/kvcore.
+BANNED = {
+    "a home folder": r"/(home|Users)/(?!kvcore\b)\w+/",
+    "an absolute path to a checkout or a Python": (
+        r"[\s\"'=(]/(?!opt/kvcore)[\w./-]+/(\.pyenv|\.cache|site-packages|(kvcore|course|tests)/[\w/]+\.\w)"
+    ),
+    "a registry": (
+        r"://(registry|proxy|mirror|deb)\.|://[\w.:/@-]+(/simple\b|\.whl\b|\.tgz\b)"
+        r"|(?i:index.url|registry|proxy)\W{1,4}https?://"
+    ),
+    "a secret": r"BEGIN [A-Z ]*PRIVATE KEY|password\s*=\s*\"[^\"$<{]{12,}\"",
+}
+
+
+@pytest.mark.slow
 def test_no_file_contains_local_path_registry_host_or_secret():
-    banned = re.compile(
-        r"/work/(main|shared)|/root/|pypi\.org|registry\.npmjs|proxy\.golang|deb\.debian"
-        r"|BEGIN [A-Z ]*PRIVATE KEY|password\s*=\s*\"[^\"$<{]{12,}\""
-    )
-    listed = subprocess.run(
-        ["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=True
-    )
-    kinds = {".py", ".md", ".ipynb", ".toml", ".yml", ".sh", ".txt", ".json", ""}
-    for name in listed.stdout.splitlines():
-        path = ROOT / name
-        if path.suffix in kinds and path.is_file() and path != Path(__file__):
-            hit = banned.search(path.read_text(encoding="utf-8"))
-            assert not hit, f"{name} says {hit.group()!r}"
+    require("git")
+    for name in subprocess.check_output(["git", "ls-files"], cwd=ROOT, text=True).splitlines():
+        if (ROOT / name).is_file():
+            text = (ROOT / name).read_text(encoding="utf-8", errors="replace")
+            for description, pattern in BANNED.items():
+                match = re.search(pattern, text)
+                assert not match, f"{name} names {description}: {match[0]!r}"

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.require import require
 from tests.support.wait import HANG_S
 
 pytestmark = pytest.mark.slow
@@ -40,6 +41,7 @@ def members(group: int) -> list[int]:
 
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory):
+    require("git")
     target = tmp_path_factory.mktemp("clone") / "kvcore"
     subprocess.run(["git", "clone", "-q", str(ROOT), str(target)], check=True)
     (target / "work").mkdir()

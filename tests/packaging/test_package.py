@@ -15,6 +15,7 @@ import pytest
 from kvcore.lessons import find_lesson
 from tests.support.environments import VirtualEnvironment
 from tests.support.notebook import differences
+from tests.support.require import require
 from tests.support.wait import HANG_S
 
 pytestmark = pytest.mark.slow
@@ -75,6 +76,7 @@ def test_the_sdist_has_only_the_package_and_the_course(installed):
 
 def test_wheel_is_pure_python_and_has_every_file_of_the_course(installed):
     (wheel,) = installed[1].parent.glob("kvcore-*-py3-none-any.whl")
+    require("git")
     tracked = run("git", "ls-files", "kvcore", "course", cwd=ROOT).splitlines()
     in_package = (name.replace("course/kvcourse/", "kvcourse/") for name in tracked)
     wanted = {re.sub("^course/", "kvcourse/notebooks/", name) for name in in_package}

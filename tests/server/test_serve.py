@@ -279,11 +279,10 @@ def test_server_exits_with_parent_process(tmp_path):
 
 def test_nats_server_alias_enables_jetstream_only_with_flag(tmp_path):
     link = tmp_path / "nats-server"
-    link.write_text(f"#!{sys.executable}\nimport sys\nfrom kvcore.cli.main import main\nmain()\n")
-    link.chmod(0o755)
+    link.write_text("from kvcore.cli.main import main\nmain()\n")
     for flags, on in (([], False), (["-js"], True)):
         with (
-            running("kvcore", *flags, argv=[str(link)]) as server,
+            running("kvcore", *flags, argv=[sys.executable, str(link)]) as server,
             RawClient(server.port, CONNECT) as wire,
         ):
             answer = wire.request("$JS.API.INFO")
