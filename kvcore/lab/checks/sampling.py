@@ -124,15 +124,14 @@ class _AlarmHandler:
                 if self._interrupt_count == _CAUGHT_COUNT and sys.version_info >= (3, 12):
                     self.line_hooks.enter_context(_interrupted_at_lines())
                 raise
-        if self._interrupt_count < _CAUGHT_COUNT or frame is None or sys.version_info >= (3, 12):
-            return
-        # The jump out of an `except` block can be covered by its own `try`, which would catch every
-        # interrupt raised there. Randomly skip half of them to get past it.
-        raises = not is_library_file(frame.f_code.co_filename) and random() < 0.5
-        # Signal again at the next call or jump. Use `map`, as a direct call would consume it.
-        (_,) = map(interrupt_main, (number,))  # type: ignore[arg-type]
-        if raises:
-            raise KeyboardInterrupt
+        if sys.version_info < (3, 12) and self._interrupt_count >= _CAUGHT_COUNT and frame:
+            # The jump out of an `except` block can be covered by its own `try`, which would catch
+            # every interrupt raised there. Randomly skip half of them to get past it.
+            raises = not is_library_file(frame.f_code.co_filename) and random() < 0.5
+            # Signal again at the next call or jump. Use `map`, as a direct call would consume it.
+            (_,) = map(interrupt_main, (number,))  # type: ignore[arg-type]
+            if raises:
+                raise KeyboardInterrupt
 
 
 def _is_watched(code: CodeType) -> bool:
