@@ -15,7 +15,7 @@ from typing import Any
 
 from kvcore import executables
 
-OLDEST_NATS_SERVER = (2, 12)  # adds the atomic batches of lesson 18
+OLDEST_NATS_SERVER = (2, 12, 1)  # 2.12.0 has atomic batches, but rejects those of lesson 18
 DOCKERFILE = Path(__file__).resolve().parents[1] / "docker" / "Dockerfile"
 NO_CHECKOUT = (
     "The kvcore image is built from a checkout of the repository, but this installation "

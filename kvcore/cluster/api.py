@@ -152,7 +152,7 @@ class Cluster(BaseCluster):
         """Start local nats-server processes, which exit with this Python process.
 
         Raises:
-            NoNatsServer: nats-server is not installed, or is older than 2.12.
+            NoNatsServer: nats-server is not installed, or is older than 2.12.1.
 
         Example:
             >>> cluster = Cluster.nats_processes(3)

@@ -145,7 +145,7 @@ def test_unusable_nats_server_counts_as_missing(install_servers, version, reason
 
 
 def test_old_nats_server_does_not_hide_a_newer_one(install_servers):
-    _, newer = install_servers("2.11.9", "2.12.0")
+    _, newer = install_servers("2.12.0", "2.12.1")
     assert find_nats_server() == str(newer)
     assert ("PASS", "nats-server", str(newer)) in doctor._check_lesson_tools()
 
