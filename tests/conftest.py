@@ -33,6 +33,7 @@ else:  # only the `course` extra is installed
 
 
 os.environ["KVCOURSE_PROGRESS"] = "off"
+os.environ["JUPYTER_PREFER_ENV_PATH"] = "1"  # the user's `python3` kernel may be another Python
 os.environ["KVCOURSE_RECORDED"] = "off"
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # servers and kernels start faster
 

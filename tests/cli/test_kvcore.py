@@ -27,8 +27,9 @@ def kvcore(*words: str) -> subprocess.CompletedProcess[str]:
 def test_help_lists_every_command():
     done = kvcore("--help")
     assert done.returncode == 0
+    text = re.sub(r"\x1b\[[\d;]*m", "", done.stdout)  # FORCE_COLOR and GitHub Actions enable colors
     for command in ("serve", "kv", "nats", "copy", "doctor"):
-        assert re.search(rf"\b{command}\b", done.stdout)
+        assert re.search(rf"\b{command}\b", text)
 
 
 @pytest.mark.slow
@@ -95,11 +96,11 @@ def test_doctor_reports_missing_package(monkeypatch):
     ("redirected", "message"),
     [
         pytest.param(">&-", "", id="closed stdout"),
-        pytest.param(">/dev/full", "No space left on device", id="full disk"),
+        pytest.param("1</dev/null", "Bad file descriptor", id="unwritable stdout"),
         pytest.param("<&-", "", id="closed stdin"),
     ],
 )
-def test_closed_or_full_standard_stream_causes_no_traceback(redirected, message):
+def test_closed_or_unwritable_standard_stream_causes_no_traceback(redirected, message):
     command = f"{shlex.quote(sys.executable)} -m kvcore.cli.main kv --help {redirected}"
     done = subprocess.run(
         ["sh", "-c", command], capture_output=True, text=True, timeout=HANG_S, check=False

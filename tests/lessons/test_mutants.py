@@ -30,7 +30,7 @@ def read_harmless(exercise_id):
 
 
 def test_harmless_mutants_have_an_exercise_and_a_reason():
-    for path in HARMLESS.glob("*"):
+    for path in HARMLESS.glob("*.toml"):
         assert path.stem in CODING_EXERCISES
         assert all(read_harmless(path.stem).values()), path.name
 

@@ -115,14 +115,14 @@ def test_monitoring_endpoints_expose_no_secrets(tmp_path: Path) -> None:
     [
         (b"GET /" + b"a" * 100_000, 414),
         (b"GET /varz?" + b"a" * limits.HTTP_HEAD_BYTES + b" HTTP/1.1\r\n\r\n", 414),
-        (b"GET /varz HTTP/1.1\r\n" + b"A: b\r\n" * 100_000, 431),
+        (b"GET /varz HTTP/1.1\r\n" + b"A: b\r\n" * 10_000, 431),
         (b"GET /varz HTTP/1.1\r\nHost: " + b"h" * 100_000, 431),
     ],
 )
 def test_rejects_oversized_request(run_with_monitoring, data: bytes, status: int) -> None:
     async def scenario(connect) -> None:
         reader, writer = await connect()
-        writer.write(data)
+        writer.write(data)  # must fit macOS's 128 KiB send buffer, or a reset can hide the reply
         line = await reader.readline()
         assert line.startswith(b"HTTP/1.1 %d " % status)
         writer.close()

@@ -242,10 +242,9 @@ def test_timer_fires_after_all_input_of_iteration(core, disk, make_pipe):
 
 def test_timer_fires_once_at_deadline(core, disk):
     async def scenario() -> None:
-        clock = SystemClock()
-        core.wake = clock() + 20 * MILLISECOND_NS
+        core.wake = SystemClock()() + 20 * MILLISECOND_NS
         wanted = core.wake
-        DriverHarness(core, disk)
+        clock = DriverHarness(core, disk).driver._clock  # each clock has its own offset
         await until(lambda: TimerFired() in core.events)
         assert clock() >= wanted
         assert core.events.count(TimerFired()) == 1
