@@ -7,6 +7,11 @@ VENV   ?= .venv
 BIN    := $(VENV)/bin
 LITE   := .tools/jupyterlite
 
+# Some people export PYTHON for other tools, so an inherited value never replaces an installed course.
+ifeq ($(origin PYTHON) $(shell [ -e "$(BIN)/kvcore" ] && echo installed),environment installed)
+PYTHON =
+endif
+
 # Pinned versions. `make test CONSTRAINTS=` installs the latest versions instead.
 CONSTRAINTS = scripts/constraints.txt
 

@@ -7,6 +7,7 @@
 # latest versions. With --allow-outdated, a failed update is only a warning if the course still loads.
 set -eu
 profile=$1 python=$2 venv=${3%/} constraints=$4 allow_outdated=${5:-}
+[ ! -L "$venv" ] || venv=$(cd "$venv" >/dev/null && pwd -P) # replace its target, and keep the link
 
 oldest=11 newest=15 # the minor versions of Python 3 that pyproject.toml lists
 supported="Python 3.$oldest to 3.$newest"
@@ -98,8 +99,21 @@ install_packages() {
   esac
 }
 
+is_empty() { [ -z "$(ls -A "$venv" 2>/dev/null)" ]; }
+
+# Only an environment that this script created, and that holds none of the user's files, is deleted.
+is_replaceable() {
+  is_empty || [ -n "$(read_stamp location)" ] || return 1
+  for entry in "$venv"/*; do
+    case ${entry##*/} in
+      bin | etc | include | lib | lib64 | man | share | pyvenv.cfg | CACHEDIR.TAG | "*") ;;
+      *) return 1 ;;
+    esac
+  done
+}
+
 restore_backup() {
-  if [ -e "$backup/.kvcore-location" ]; then rm -rf "$venv" && mv "$backup" "$venv"; fi
+  if [ -e "$backup/.kvcore-location" ] && is_replaceable; then rm -rf "$venv" && mv "$backup" "$venv"; fi
 }
 
 # Fill a new or empty folder. After a failure or Ctrl-C, everything is as it was before.
@@ -108,6 +122,7 @@ create_venv() {
   trap 'find "$venv/" -mindepth 1 -delete; restore_backup' EXIT
   trap 'exit 130' HUP INT TERM
   locate_venv >"$venv/.kvcore-location"
+  echo $$ >"$venv/.kvcore-pid"
   base=$(choose_python)
   if has_uv; then
     uv venv -q --allow-existing --python "$(command -v "$base" || echo "$base")" "$venv" ||
@@ -118,7 +133,7 @@ create_venv() {
   install_packages
   trap - EXIT
   rm -f "$backup/.kvcore-location" # first, so that a partly deleted backup is never restored
-  rm -rf "$backup" .tools/jupyterlite/.installed
+  rm -rf "$backup" "$venv/.kvcore-pid" .tools/jupyterlite/.installed
 }
 
 update_venv() {
@@ -136,6 +151,11 @@ fall_back() {
 }
 
 [ -z "$python" ] || check_requested_python
+if [ -n "$(read_stamp pid)" ]; then
+  ! kill -0 "$(read_stamp pid)" 2>/dev/null ||
+    fail "Another make is setting up $venv. Wait for it, or delete $venv/.kvcore-pid if there is none."
+  rm "$venv/.kvcore-pid"
+fi
 restore_backup # after a run that was killed
 if [ -x "$venv/bin/python" ] && [ "$(read_stamp "$profile")" = "$fingerprint" ] && has_requested_python; then
   exit 0
@@ -151,15 +171,16 @@ fi
 problem=$(diagnose_venv)
 if [ -z "$problem" ]; then
   update_venv
-elif [ -z "$(ls -A "$venv")" ]; then
+elif is_empty; then
   create_venv
-elif [ -n "$(read_stamp location)" ]; then # only an environment that this script created has one
+elif is_replaceable; then
   echo "Recreating $venv: $problem."
   rm -rf "$backup"
   mv "$venv" "$backup"
   create_venv
 else
-  fail "Cannot use $venv: $problem. Move it away, or use another folder: make VENV=DIR ..."
+  fail "Cannot use $venv: $problem, and it holds files that make did not create." \
+    "Move it away, or use another folder: make VENV=DIR ..."
 fi
 
 # Other users of a shared checkout cannot write bytecode, so compile it for them.

@@ -1,5 +1,6 @@
 """How `make` sets up .venv, tested with a fake Python that logs its arguments."""
 
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -191,6 +192,27 @@ def test_failed_change_of_python_keeps_the_course(checkout, fault):
     add_python(checkout, "other", 13)
     make_and_fail(checkout, "lab", "PYTHON=other", **fault)
     assert "3.12 lab work" in make(checkout, "lab", OFFLINE="yes")
+
+
+def test_never_replaces_an_environment_that_holds_the_users_files(checkout):
+    make(checkout, "lab")
+    (checkout / ".venv/notes").touch()
+    add_python(checkout, "other", 13)
+    make_and_fail(checkout, "lab", "PYTHON=other")
+    assert (checkout / ".venv/notes").exists()
+
+
+def test_exported_python_applies_only_to_the_first_installation(checkout):
+    add_python(checkout, "other", 13)
+    assert "3.13 lab work" in make(checkout, "lab", PYTHON="other")
+    assert "3.13 lab work" in make(checkout, "lab", PYTHON="python2")
+
+
+def test_leaves_a_running_installation_alone(checkout, capfd):
+    make_and_fail(checkout, "lab", SIGNAL="KILL")
+    (checkout / ".venv/.kvcore-pid").write_text(str(os.getpid()))
+    make_and_fail(checkout, "test")
+    assert "Another make" in capfd.readouterr().err
 
 
 def test_failed_installation_of_test_tools_keeps_the_course(checkout):
