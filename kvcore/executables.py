@@ -1,5 +1,6 @@
 """Find external programs, such as nats-server."""
 
+import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +13,7 @@ def find_executables(name: str) -> Iterator[str]:
 
     Go's bin directory is searched too, because it is often missing from a notebook's PATH.
     """
-    for directory in (None, str(Path.home() / "go" / "bin"), str(_TOOLS)):
+    for directory in (*os.get_exec_path(), str(Path.home() / "go" / "bin"), str(_TOOLS)):
         path = shutil.which(name, path=directory)
         if path is not None:
             yield path

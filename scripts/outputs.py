@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import sys
 import tempfile
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -92,6 +93,9 @@ def execute(notebook: nbformat.NotebookNode, folder: Path) -> None:
 
 def run(path: Path) -> None:
     notebook = nbformat.read(path, as_version=4)
+    tags = {tag for cell in notebook.cells for tag in cell.metadata.get("tags", ())}
+    if "needs-rocksdb" in tags and not find_spec("rocksdict"):
+        sys.exit(f"{path.name} needs rocksdict. Try: make outputs PYTHON=python3.14")
     execute(notebook, path.parent)
     write_atomically(path, f"{nbformat.writes(clean(notebook))}\n".encode())
     print(f"{path.name}: {sum(bool(c.get('outputs')) for c in notebook.cells)} outputs stored")

@@ -88,7 +88,7 @@ class CellReplay:
         self._cells_by_source = {_join(cell["source"]): cell for cell in cells if is_recorded(cell)}
         self._requirement, self._error_note = requirement, error_note
         # JupyterLab sends each cell's ID, which tells a learner's copy from the original.
-        self._has_cell_ids = self._get_cell_id() in {cell.get("id", "") for cell in cells}
+        self._has_cell_ids |= self._get_cell_id() in {cell.get("id", "") for cell in cells}
 
     def stop(self) -> None:
         """Let all cells run."""

@@ -1,6 +1,7 @@
 """Lessons 17 and 18, nbval and the doctor without a usable Docker engine or nats-server."""
 
 import os
+import shutil
 import subprocess
 import sys
 from unittest.mock import Mock
@@ -15,6 +16,7 @@ from kvcore.external_tools import find_nats_server
 from kvcore.lab import Cluster
 from kvcore.lab.recorded_results import is_recorded
 from kvcore.lessons import find_lesson
+from scripts import outputs as outputs_script
 from tests.support.kernel import Kernel
 from tests.support.notebook import join_outputs, run
 from tests.support.require import ROOT
@@ -76,8 +78,8 @@ def run_cell(kernel, text, *, edit="", cell_id=None):
 @pytest.mark.slow
 @pytest.mark.parametrize("change", [{"edit": "\ninfo"}, {"cell_id": "copy"}], ids=str)
 def test_edited_or_added_cell_runs_and_its_error_names_the_tool(kernel, change):
-    for _ in range(2):
-        run_cell(kernel, "check_tools(")
+    run_cell(kernel, "check_tools(")
+    run_cell(kernel, "check_tools(", cell_id="copied setup")
     assert "[Recorded]" in run_cell(kernel, "cluster fields").stdout
     reply = run_cell(kernel, "cluster fields", **change)
     assert (reply.stdout, reply.error) == ("", "NameError")
@@ -121,14 +123,17 @@ def test_nbval_skips_both_lessons():
 @pytest.fixture
 def install_servers(tmp_path, monkeypatch):
     def install(*versions):
-        paths = [tmp_path / version for version in versions]
+        paths = [tmp_path / version / "nats-server" for version in versions]
         for path in paths:
-            path.write_text(f"#!/bin/sh\necho nats-server: v{path.name}\n", encoding="utf-8")
+            path.parent.mkdir()
+            path.write_text(f"#!/bin/sh\necho nats-server: v{path.parent.name}\n", encoding="utf-8")
             path.chmod(0o755)
-        monkeypatch.setattr(executables, "find_executables", lambda _name: map(str, paths))
+        monkeypatch.setenv("PATH", os.pathsep.join(str(path.parent) for path in paths))
         return paths
 
     monkeypatch.setenv("DOCKER_HOST", "tcp://127.0.0.1:1")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr(executables, "_TOOLS", tmp_path)
     return install
 
 
@@ -159,3 +164,10 @@ def test_engine_for_windows_containers_counts_as_missing(monkeypatch):
     finding = next(doctor._check_lesson_tools())
     assert finding.verdict == "WARN"
     assert "Windows containers" in finding.text
+
+
+def test_make_outputs_keeps_the_rocksdb_result_without_rocksdict(monkeypatch, tmp_path):
+    monkeypatch.setitem(sys.modules, "rocksdict", None)
+    lesson = shutil.copy(find_lesson("11"), tmp_path / "lesson.ipynb")
+    with pytest.raises(SystemExit, match="needs rocksdict"):
+        outputs_script.run(lesson)
