@@ -15,7 +15,7 @@ from kvcourse.exercises.build1_store import a_put_and_get
 from kvcourse.exercises.build1_store.a_put_and_get import defer_contents
 
 STEPS = 40
-LARGE_REVISION = 300
+LARGE_REVISION = 1100  # Python caches the integers up to 256, and up to 1024 since 3.15
 
 
 @exercise(
