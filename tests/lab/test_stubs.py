@@ -152,3 +152,10 @@ def test_finds_placeholders_in_dict():
     assert find_placeholders(answers) == ["S4", "S5"]
     assert find_placeholders({"verdicts": {}}) == ["verdicts"]
     assert find_placeholders({"verdicts": {"S3": False}}) == []
+
+
+@pytest.mark.parametrize("value", [True, -1, "", "done"])
+def test_function_without_source_that_returns_a_constant_is_not_a_stub(value):
+    namespace = {}
+    exec(f"def answer():\n    'Does it.'\n    return {value!r}", namespace)
+    assert not is_stub(namespace["answer"])
