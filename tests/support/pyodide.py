@@ -15,7 +15,8 @@ import os, pytest
 os.environ |= {{"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "KVCOURSE_PROGRESS": "off"}}
 without_nbval = ["-o", "addopts=", "--import-mode=importlib", "--confcutdir=tests/lab"]
 without_files = ["--capture=sys", "-p", "no:cacheprovider"]
-code = pytest.main([*without_nbval, *without_files, *{options!r}])
+without_threads = ["-o", "faulthandler_timeout=0"]
+code = pytest.main([*without_nbval, *without_files, *without_threads, *{options!r}])
 assert code == 0, code
 """
 
