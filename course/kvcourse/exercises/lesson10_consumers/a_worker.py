@@ -74,6 +74,8 @@ def check(run_worker: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
         workers = Workers(sim, run_worker)
         bank = Bank(sim, workers)
         await bank.open()
+        # nats-py ends a fetch when its own server crashes, which would hide a missing timeout.
+        workers.url = await bank.find_follower_url()
         sim.spawn(workers.run_process, count=2)
         nemesis = asyncio.create_task(workers.run_nemesis())
         for _ in range(ROUNDS_COUNT):
@@ -100,6 +102,7 @@ class Workers:
     """The processes that run the learner's worker."""
 
     def __init__(self, sim: Scenario, run_worker: Callable[..., Any]) -> None:
+        self.url = ""
         self.write_count = 0
         self.last_error = ""
         self.scripted_faults: list[tuple[str, str]] | None = None  # replace the random ones
@@ -112,7 +115,7 @@ class Workers:
         """Restart the worker after a NATS error. A crash loop would fail the simulated test."""
         while True:
             try:
-                async with await nats.connect(error_cb=_ignore_error) as nc:
+                async with await nats.connect(self.url, error_cb=_ignore_error) as nc:
                     return await self._call_worker(nc)
             except (Error, TimeoutError) as error:
                 self._sim.log(f"raised {type(error).__name__}, and restarts in a second")
@@ -225,12 +228,20 @@ class Bank:
         for name in ACCOUNTS:
             await self._audit_account(name)
 
+    async def find_follower_url(self) -> str:
+        """Return the URL of a server that does not lead the consumer."""
+        leader = await self._fetch_leader()
+        return next(server.url for server in self._sim.cluster.servers if server.name != leader)
+
     async def crash_consumer_leader(self) -> None:
         """Crash and restart the consumer's leader, and wait for the elections."""
-        leader = (await self._js.consumer_info("PAYMENTS", "billing")).cluster.leader
+        leader = await self._fetch_leader()
         await self._sim.cluster.crash(leader)
         await self._sim.cluster.restart(leader)
         await asyncio.sleep(20)
+
+    async def _fetch_leader(self) -> str:
+        return str((await self._js.consumer_info("PAYMENTS", "billing")).cluster.leader)
 
     async def _wait_for_acks(self, size: int) -> None:
         began, info = self._sim.time(), await self._js.consumer_info("PAYMENTS", "billing")
