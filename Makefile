@@ -137,7 +137,7 @@ test-repeats:
 soak: PYTEST += -o faulthandler_timeout=14400
 soak:
 ifdef SEEDS
-	@KVCORE_SEEDS=$(SEEDS) $(PYTEST) -n auto -m soak \
+	@KVCORE_SEEDS=$(SEEDS) $(PYTEST) -n auto -m soak tests/node/test_reconfiguration_under_faults.py \
 	  tests/verify/test_operational_faults.py tests/verify/test_swarm.py
 else
 	$(call run-marked,soak)

@@ -1,4 +1,7 @@
-"""Replicas converge when a bucket's limits and placement change during faults.
+"""Buckets are created, changed and deleted while servers are paused, partitioned or down.
+
+No acknowledged write is lost, no deleted value returns, no change stops a bucket that was serving,
+and the replicas converge. `may_serve_deleted` holds the exceptions of docs/fault-model.md.
 
 A replica may catch up live, from its own log after a restart, from the leader's full log as a new
 member, or from a snapshot when logs are short.
@@ -14,19 +17,49 @@ from kvcore.node.consensus import log_store
 from kvcore.storage import keys
 from tests.support.cluster_harness import ClusterHarness
 from tests.support.node_harness import bucket_config
-from tests.support.seeds import seeds
+from tests.support.seeds import fault_run_seeds
 
-STEPS = 40
+STEPS = 60
+BUCKETS = ("limited", "busy", "idle")  # only the first has limits that discard messages
+TRANSFORM = {"src": "$KV.limited.*", "dest": "$KV.limited.$1.t"}
 
 
 class FaultInjectionRun(ClusterHarness):
-    """Five servers with one bucket, driven by random operations and faults."""
+    """Three or five servers with several buckets, driven by random operations and faults."""
 
     def __init__(self, seed):
-        super().__init__(5, seed=seed)
         self.fault_rng = Random(seed)
+        super().__init__(self.fault_rng.choice([3, 5]), seed=seed)
         self.down = []
-        self.make("x", self.fault_rng.choice([1, 3, 5]), **self.limits())
+        self.assignments, self.meta_index = {}, 0  # the latest that any server has applied
+        self.deleted_before_start = {name: set() for name in self.names}  # group IDs
+        self.acked = {bucket: {} for bucket in BUCKETS}  # the group ID of each key's bucket
+        self.on_iteration = self.track_assignments
+        for bucket in BUCKETS:
+            self.create_bucket(bucket)
+
+    def track_assignments(self, name, _effects):
+        meta = self.nodes[name].meta
+        if meta.group.applied > self.meta_index:
+            self.assignments, self.meta_index = dict(meta.machine.streams), meta.group.applied
+
+    def gid(self, bucket):
+        """Return the ID of the bucket's Raft group, or None if the bucket does not exist."""
+        assignment = self.assignments.get(f"KV_{bucket}")
+        return assignment and assignment.gid
+
+    def may_serve_deleted(self, bucket):
+        """Return whether the fault model allows any server to serve a deleted bucket."""
+        return any(
+            not host.group.is_alone or host.group.gid not in self.deleted_before_start[name]
+            for name, host in self.hosts(bucket).items()
+            if host.group.gid != self.gid(bucket) and host.group.is_leader
+        )
+
+    def draw_config(self, bucket):
+        replicas = self.fault_rng.choice([1, 1, 2, 3, len(self.names)])
+        settings = self.limits() if bucket == "limited" else {}
+        return bucket_config(bucket, num_replicas=replicas, **settings)
 
     def limits(self):
         choice = self.fault_rng.choice
@@ -39,11 +72,13 @@ class FaultInjectionRun(ClusterHarness):
             "max_age": age,
             "duplicate_window": SECOND_NS if age else 0,
             "allow_msg_ttl": True,
-            "subject_transform": choice([None, {"src": "$KV.x.*", "dest": "$KV.x.$1.t"}]),
+            "subject_transform": choice([None, TRANSFORM]),
         }
 
     def random_server(self):
         return self.fault_rng.choice(sorted(self.nodes))
+
+    # -- clients
 
     def write(self):
         conn = self.client(self.random_server())
@@ -51,67 +86,164 @@ class FaultInjectionRun(ClusterHarness):
             header = f"Nats-Msg-Id: {self.fault_rng.randrange(9)}"
             if self.fault_rng.random() < 0.2:
                 header = f"Nats-TTL: {self.fault_rng.randint(1, 4)}"
-            self.send(conn, f"$KV.x.k{self.fault_rng.randrange(8)}", b"value", header=header)
+            self.send(conn, f"$KV.limited.k{self.fault_rng.randrange(8)}", b"value", header=header)
         self.leave(conn)
 
+    def ask_through(self, server, subject, payload=b""):
+        conn = self.client(server)
+        reply = self.ask(conn, subject, payload, seconds=0)
+        self.leave(conn)
+        return reply or b""
+
+    def has_key(self, server, bucket, key):
+        """Return whether a get finds the key, or None if the bucket is unavailable."""
+        reply = self.ask_through(server, f"$JS.API.DIRECT.GET.KV_{bucket}.$KV.{bucket}.{key}")
+        return True if reply.endswith(b"value") else False if b"/1.0 404" in reply else None
+
+    def is_available(self, bucket):
+        return any(self.has_key(name, bucket, "k") is not None for name in sorted(self.nodes))
+
+    def put_new_key(self, bucket="busy", server=""):
+        self.settle()
+        key, is_excluded = f"k{self.now}", self.may_serve_deleted(bucket)
+        reply = self.ask_through(server or self.random_server(), f"$KV.{bucket}.{key}", b"value")
+        if b'"seq"' in reply and b'"error"' not in reply and not is_excluded:
+            assert self.gid(bucket), "a deleted bucket acknowledged a write"
+            self.acked[bucket][key] = self.gid(bucket)
+
+    def check_reads(self, server=""):
+        self.settle()
+        for bucket, acked in self.acked.items():
+            if acked and not self.may_serve_deleted(bucket):
+                key = self.fault_rng.choice(list(acked))
+                is_found = self.has_key(server or self.random_server(), bucket, key)
+                assert is_found in (None, acked[key] == self.gid(bucket)), "a read was stale"
+
+    # -- operators
+
+    def send_command(self, verb, body=None):
+        seconds = self.fault_rng.choice([0, 0.02, 0.5])
+        self.answers(self.random_server(), verb, body, seconds)
+
+    def create_bucket(self, bucket):
+        self.send_command(f"STREAM.CREATE.KV_{bucket}", self.draw_config(bucket))
+        if bucket != "limited":
+            self.put_new_key(bucket)
+
+    def delete_or_recreate(self):
+        bucket = self.fault_rng.choice(BUCKETS)
+        self.send_command(f"STREAM.DELETE.KV_{bucket}")
+        if self.fault_rng.random() < 0.8:
+            self.create_bucket(bucket)
+
     def change(self):
-        body = bucket_config("x", num_replicas=self.fault_rng.choice([1, 3, 5]), **self.limits())
-        pause = self.fault_rng.choice([0, 0.02, 0.5])
-        self.answers(self.random_server(), "STREAM.UPDATE.KV_x", body, seconds=pause)
+        bucket = self.fault_rng.choice(BUCKETS)
+        self.settle()
+        gid = self.gid(bucket)
+        if gid is None:
+            self.create_bucket(bucket)
+            return
+        was_available = not self.may_serve_deleted(bucket) and self.is_available(bucket)
+        if self.fault_rng.random() < 0.8:
+            self.send_command(f"STREAM.UPDATE.KV_{bucket}", self.draw_config(bucket))
+        else:
+            peer = self.fault_rng.choice(self.assignments[f"KV_{bucket}"].peers)
+            self.send_command(f"STREAM.PEER.REMOVE.KV_{bucket}", {"peer": peer})
+        for _ in range(30):  # a change may cause an election
+            if not was_available or self.gid(bucket) != gid or self.is_available(bucket):
+                return
+            self.wait(0.1)
+        raise AssertionError("a change stopped a bucket that was serving")
 
     def transfer_leadership(self):
-        leader = self.leader("x")
-        if leader:
-            host = self.host(leader, "x")
-            host.group.transfer(self.fault_rng.choice(host.group.members.names))
+        bucket = self.fault_rng.choice(BUCKETS)
+        if leader := self.leader(bucket):
+            group = self.host(leader, bucket).group
+            group.transfer(self.fault_rng.choice(group.members.names))
             self.wait(self.fault_rng.choice([0.01, 0.5]))
+
+    # -- faults
 
     def stop_or_start(self):
         if self.down and (len(self.down) == 2 or self.fault_rng.random() < 0.5):
-            self.restart(self.down.pop(0))
-        else:
+            self.start_again(self.down.pop(0))
+        elif len(self.nodes) > 1:
             self.down.append(self.random_server())
             self.crash(self.down[-1])
+            self.wait(self.fault_rng.choice([0, 1]))
+
+    def start_again(self, name):
+        """Restart a server, whose clients reconnect before its peers do."""
+        self.restart(name, linked=False)
+        stored = {host.group.gid for host in self.nodes[name].replicas}
+        self.deleted_before_start[name] = stored - set(map(self.gid, BUCKETS))
+        self.check_reads(name)
+        self.put_new_key(server=name)
+        self.join(name)
+
+    def pause_or_resume(self):
+        if self.paused:
+            name = next(iter(self.paused))
+            self.resume(name)
+            self.join(name)
+        elif len(self.nodes) > 1:
+            self.pause(self.random_server())
+        self.wait(self.fault_rng.choice([0, 1]))
 
     def partition(self):
-        self.unlink(self.random_server(), self.random_server())
-        self.wait(self.fault_rng.choice([0.1, 1]))
+        if self.muted or self.fault_rng.random() < 0.5:
+            self.unlink(self.random_server(), self.random_server())
+        else:
+            self.settle()
+            self.mute(*self.fault_rng.sample(self.names, self.fault_rng.randint(1, 2)))
+        self.wait(self.fault_rng.choice([0, 0.1, 1]))
 
     def heal(self):
+        for name in list(self.paused):
+            self.resume(name)
         while self.down:
-            self.restart(self.down.pop())
+            self.start_again(self.down.pop())
+        self.unmute()
         for name in self.names:
             self.join(name)
 
-    def is_settled(self):
-        """Return whether the replicas match the latest assigned placement and configuration."""
-        leader, meta_leader = self.leader("x"), self.meta_leader()
-        if not leader or not meta_leader or not self.is_caught_up("x"):
-            return False
-        wanted = self.nodes[meta_leader].meta.machine.streams["KV_x"]
-        places = sorted(wanted.peers)
-        is_there = self.voters("x") == self.holders("x") == places
-        is_full = len(places) == wanted.config.num_replicas
-        return is_there and is_full and self.host(leader, "x").stream.config == wanted.config
+    # -- final state
 
-    def stored_records(self, name):
+    def is_settled(self, bucket):
+        """Return whether the replicas match the latest assigned placement and configuration."""
+        leader, wanted = self.leader(bucket), self.assignments.get(f"KV_{bucket}")
+        if wanted is None:
+            return not self.holders(bucket)
+        if not leader or not self.is_caught_up(bucket):
+            return False
+        places = sorted(wanted.peers)
+        is_there = self.voters(bucket) == self.holders(bucket) == places
+        is_full = len(places) == wanted.config.num_replicas
+        return is_there and is_full and self.host(leader, bucket).stream.config == wanted.config
+
+    def stored_records(self, name, bucket):
         """Return all of a replica's records except its log."""
-        group, store = self.host(name, "x").group, self.stores[name]["file"]
+        group, store = self.host(name, bucket).group, self.stores[name]["file"]
         return [pair for span in keys.machine_spans(group.gid) for pair in store.scan(*span)]
 
 
-@pytest.mark.parametrize("seed", seeds(1, slow=8, repeat=30, soak=1000))
-def test_replicas_converge_after_reconfiguration_under_faults(seed, monkeypatch):
+@pytest.mark.parametrize("seed", fault_run_seeds(1, slow=40, repeat=100))
+def test_buckets_survive_reconfiguration_under_faults(seed, monkeypatch):
     if seed % 2:
         monkeypatch.setattr(limits, "LOG_KEPT_COUNT", 4)
         monkeypatch.setattr(limits, "INSTALL_CHUNK_BYTES", 300)
         monkeypatch.setattr(log_store, "_TRIM_MIN_COUNT", 2)
     servers = FaultInjectionRun(seed)
-    steps = [servers.write] * 5 + [servers.change] * 2
-    steps += [servers.transfer_leadership, servers.stop_or_start, servers.partition, servers.heal]
+    steps = [servers.write, servers.change] * 4 + [servers.put_new_key, servers.check_reads]
+    steps += [servers.delete_or_recreate, servers.stop_or_start] * 2
+    steps += [servers.transfer_leadership, servers.pause_or_resume, servers.partition, servers.heal]
     for _ in range(STEPS):
         servers.fault_rng.choice(steps)()
     servers.heal()
-    servers.until(servers.is_settled, seconds=30)
-    first, *others = servers.holders("x")
-    assert all(servers.stored_records(name) == servers.stored_records(first) for name in others)
+    servers.wait(2)
+    servers.until(lambda: servers.meta_leader() and all(map(servers.is_settled, BUCKETS)), 30)
+    for bucket in filter(servers.gid, BUCKETS):
+        first, *others = (servers.stored_records(name, bucket) for name in servers.holders(bucket))
+        assert all(records == first for records in others)
+        for key, gid in servers.acked[bucket].items():
+            assert servers.has_key("a", bucket, key) == (gid == servers.gid(bucket))

@@ -47,7 +47,8 @@ class RouteHarness:
         self.rng = Random(seed)
         self.records: list[Trace] = []
         self.pipes: dict[tuple[str, str], bytearray] = {}  # (from, to)
-        self.nodes: dict[str, Node] = {}
+        self.nodes: dict[str, Node] = {}  # the running servers
+        self.paused: dict[str, Node] = {}
         self.stores: dict[str, dict[str, Storage]] = {}
         self.out: dict[int, bytes] = {}
         self.homes: dict[int, str] = {}  # the server of each connection
@@ -84,14 +85,24 @@ class RouteHarness:
 
     def stop(self, name: str) -> None:
         """Stop a server and close its links and client connections."""
-        for other in list(self.nodes):
-            if (name, other) in self.pipes:
-                self.unlink(name, other)
+        for other in [*self.nodes, *self.paused]:
+            self.unlink(name, other)
         del self.nodes[name]
         self._tickets.pop(name, None)
         for conn in [conn for conn, home in self.homes.items() if home == name]:
             del self.homes[conn]
             self.closed.append(conn)
+
+    def pause(self, name: str) -> None:
+        """Suspend a server. Its links stay open and buffer what its peers send."""
+        self.settle()
+        self.paused[name] = self.nodes.pop(name)
+
+    def resume(self, name: str) -> None:
+        """Undo `pause`, and report the links that closed in the meantime."""
+        node = self.nodes[name] = self.paused.pop(name)
+        closed = [peer for peer in node.routes.links if (name, peer) not in self.pipes]
+        self.iterate(name, *(PeerClosed(peer, "closed") for peer in closed))
 
     def link(self, one: str, other: str) -> None:
         """Open a link between two servers."""
@@ -201,7 +212,7 @@ class RouteHarness:
         self.now = max(self.now, end)
 
     def _step(self) -> bool:
-        ready = [ends for ends, pipe in self.pipes.items() if pipe]
+        ready = [ends for ends, pipe in self.pipes.items() if pipe and ends[1] in self.nodes]
         if ready:
             source, to = ready[self.rng.randrange(len(ready))]
             pipe = self.pipes[source, to]
