@@ -69,6 +69,7 @@ DELETED_DETAILS_COUNT = 100_000  # sequences that STREAM.INFO lists as deleted
 AUDIT_TEXT_BYTES = 64 * KIB  # request or reply text in an API audit advisory
 AUDITS_WAITING_COUNT = 1024  # unanswered requests that the audit keeps
 BATCH_GET_COUNT = 1024
+DEFAULT_CONSUMERS_COUNT = 1000  # per stream without `max_consumers`, as in nats-server
 CONSUMER_INACTIVE_NS: Nanos = 5 * SECOND_NS
 ACK_WAIT_NS: Nanos = 30 * SECOND_NS
 CONSUMER_TIMER_MIN_NS: Nanos = MILLISECOND_NS  # shorter ack waits and heartbeats would spin

@@ -49,12 +49,14 @@ class ReplicaStatus(FrozenStruct):
 
     @property
     def state(self) -> str:
-        """One of "leader", "offline", "current", or the lag, such as "3 behind"."""
+        """One of "leader", "offline", "current", "not current", or the lag, such as "3 behind"."""
         if self.is_leader:
             return "leader"
         if self.is_offline:
             return "offline"
-        return "current" if self.is_current else f"{self.lag} behind"
+        if self.is_current:
+            return "current"
+        return f"{self.lag} behind" if self.lag else "not current"
 
     def __repr__(self) -> str:
         return f"{self.server} {self.state}"

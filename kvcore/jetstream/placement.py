@@ -4,11 +4,12 @@ Only the leader knows which servers are online, so it records its choice in the 
 
 1. Existing replicas stay on servers that are still eligible.
 2. New replicas go to the eligible online servers with the fewest replicas, with ties broken by
-   name. Joining servers come last: they may take a new replica for one that they have lost.
+   name. Joining servers come after the others: they may take a new replica for one that they have
+   lost. Silent servers, which have stopped replying to the leader, come last.
 3. A new stream needs a majority of servers that are not joining, or it would never get a leader.
 
 A server is eligible if it is in the requested cluster and has all requested tags. When a stream
-scales down, offline replicas are dropped first and the leader's last, so the leader keeps serving.
+scales down, silent replicas are dropped first and a live leader's last, so that it keeps serving.
 
 `Planner` also counts proposals that are not yet applied. Otherwise, buckets created concurrently
 would all land on the same server. Disk usage is not considered.
@@ -36,6 +37,7 @@ class PlacementCandidate(FrozenStruct):
     is_online: bool = True
     replica_count: int = 0
     is_joining: bool = False
+    is_silent: bool = False
 
 
 class PlacementError(Exception):
@@ -70,14 +72,12 @@ def place_replicas(
         )
         by_name |= {server.name: server for server in current_servers}
     retained = [name for name in current_peers if name in by_name]
-    retained.sort(
-        key=lambda name: (name != leader, not by_name[name].is_online, by_name[name].is_joining)
-    )
+    retained.sort(key=lambda name: _rank(by_name[name], leader))
     retained = retained[: config.num_replicas]
     candidates = [
         server for server in eligible if server.name not in current_peers and server.is_online
     ]
-    candidates.sort(key=lambda server: (server.is_joining, server.replica_count, server.name))
+    candidates.sort(key=lambda server: (_rank(server), server.replica_count, server.name))
     chosen = (
         *retained,
         *(server.name for server in candidates[: config.num_replicas - len(retained)]),
@@ -87,6 +87,11 @@ def place_replicas(
     if len(chosen) < config.num_replicas or lacks_founders:
         raise PlacementError(_describe_failure(config, places))
     return chosen
+
+
+def _rank(server: PlacementCandidate, leader: str = "") -> tuple[bool, ...]:
+    """Return a sort key that puts the best host for a replica first."""
+    return server.is_silent, server.name != leader, not server.is_online, server.is_joining
 
 
 def count_replicas(peers: Iterable[Sequence[str]]) -> dict[str, int]:

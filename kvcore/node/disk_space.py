@@ -4,7 +4,7 @@ The driver reports how many bytes are available for client data (`DiskSpaceRepor
 reserve, so deletes, purges and the server's own records still succeed. Reads need no space.
 
 A leader rejects a message before appending it, so the failure is definite and the log doesn't grow.
-It also rejects messages when too many followers' disks are full to form a majority.
+It also rejects messages when every majority of the replying voters includes a full disk.
 
 Servers announce their disk level in HELLO. A server that is low on space transfers leadership to
 servers that have more.
@@ -86,7 +86,10 @@ class DiskSpace:
         self._reserved_bytes += cost
         members = group.members
         full = [name for name in members.voters if self._get_disk_level(name) == "full"]
-        return len(members.voters) - len(full) >= members.majority
+        if not full:
+            return True
+        unusable = [name for name in members.voters if name in full or group.raft.is_silent(name)]
+        return len(members.voters) - len(unusable) >= members.majority
 
     def finish_iteration(self) -> None:
         """Reset this iteration's reservations. The driver's next report accounts for them."""

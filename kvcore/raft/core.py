@@ -252,8 +252,21 @@ class Raft:
         )
         return None if at == NEVER else at
 
+    def is_silent(self, name: str) -> bool:
+        """Return whether a follower has not replied to this leader within an election timeout.
+
+        Only a leader expects replies, so the result is False on any other server.
+        """
+        member = self._member
+        progress = member.progress_of(name)
+        if progress is None:
+            return False
+        # `last_contact` starts at the election, even for the leader whose silence caused it.
+        has_replied = progress.match > 0 or progress.recover_to >= 0
+        return not (has_replied and member.is_responsive(name))
+
     def is_caught_up(self, name: str) -> bool:
-        """Return whether a learner has caught up enough to be promoted to voter."""
+        """Return whether a follower still replies and has every committed entry. Leader only."""
         return membership.is_caught_up(self._member, name)
 
     # Events.

@@ -69,6 +69,7 @@ def is_caught_up(member: Member, name: str) -> bool:
     return (
         progress is not None
         and progress.mode is Mode.REPLICATE
+        and member.is_responsive(name)  # in an idle group, a dead follower never falls behind
         and progress.quorum_match >= member.state.commit
     )
 

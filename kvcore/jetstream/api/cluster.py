@@ -19,7 +19,7 @@ from msgspec.structs import asdict
 
 from kvcore.jetstream import errors
 from kvcore.jetstream.actions import Action, ProposeMeta, RemoveServer, StepDown
-from kvcore.jetstream.api.cluster_info import ClusterView
+from kvcore.jetstream.api.cluster_info import ClusterView, GroupInfo
 from kvcore.jetstream.api.request import Call, Context, Fields, is_empty
 from kvcore.jetstream.commands import AssignPeers
 from kvcore.jetstream.errors import BAD_REQUEST, ConfigError, placement_failed
@@ -65,7 +65,7 @@ def consumer_step_down(context: Context, call: Call) -> Action | Fields:
 def meta_step_down(context: Context, call: Call) -> Action | Fields:
     """Handle META.LEADER.STEPDOWN."""
     cluster = _require_cluster(context)
-    target = _choose_successor(call.payload, cluster.places(), cluster.meta_leader())
+    target = _choose_successor(call.payload, cluster.places(), cluster.meta_info())
     if len(cluster.places()) < 2:
         return {"success": True}
     return StepDown("", target, call.response_type, call.reply)
@@ -120,18 +120,20 @@ def _step_down(cluster: ClusterView, call: Call, stream: str) -> Action | Fields
     members = [member for member in cluster.places() if member.name in group_info.members]
     return StepDown(
         stream,
-        _choose_successor(call.payload, members, group_info.leader),
+        _choose_successor(call.payload, members, group_info),
         call.response_type,
         call.reply,
     )
 
 
-def _choose_successor(payload: bytes, members: Sequence[PlacementCandidate], leader: str) -> str:
+def _choose_successor(
+    payload: bytes, members: Sequence[PlacementCandidate], group_info: GroupInfo
+) -> str:
     """Return the next leader that a step-down requests, or "" for any. Non-JSON is ignored."""
     if payload.lstrip()[:1] not in (b"{", b"["):
         return ""
     placement = asdict(parse_request(payload, _StepDownRequest).placement)
-    preferred = str(placement.get("preferred") or "")
+    leader, preferred = group_info.leader, str(placement.get("preferred") or "")
     if preferred == leader != "":
         raise ConfigError(
             placement_failed(
@@ -156,4 +158,5 @@ def _choose_successor(payload: bytes, members: Sequence[PlacementCandidate], lea
     ]
     if not eligible:
         raise ConfigError(placement_failed("no replacement peer connected"))
-    return eligible[0]
+    replying = [follower.name for follower in group_info.followers if not follower.is_silent]
+    return min(eligible, key=lambda name: name not in replying)

@@ -27,6 +27,7 @@ class Follower(FrozenStruct):
         active: Nanoseconds since its last message, or 0 if there was none.
         lag: The number of log entries that it has not acknowledged.
         copied: Its catch-up progress, in percent.
+        is_silent: Whether it has stopped replying, even if its link is open.
     """
 
     name: str
@@ -35,6 +36,7 @@ class Follower(FrozenStruct):
     lag: int = 0
     is_offline: bool = False
     copied: int = 100
+    is_silent: bool = False
 
 
 class GroupInfo(FrozenStruct):

@@ -191,6 +191,8 @@ class Group(Generic[C, O]):
         self._new_reads: list[Callable[[], None]] = []  # received in this iteration
         self._pending_reads: dict[int, list[Callable[[], None]]] = {}  # by ReadIndex round
         self._last_read_round = 0
+        self._target_voters: tuple[str, ...] = ()  # while the leader changes the members
+        self._target_set_at: Nanos = 0
         self._log = StoredLog(gid, context.records, context.hard, engine, state.log)
         self._installing: tuple[int, int] | None = None  # batch and index of a complete snapshot
         self._raft = _create_raft(state, context)
@@ -263,6 +265,11 @@ class Group(Generic[C, O]):
     def term(self) -> int:
         """The current Raft term."""
         return self._raft.term
+
+    @property
+    def proposals(self) -> Iterable[C]:
+        """The commands that this leader has proposed and not yet applied."""
+        return self._commands.values()
 
     @property
     def has_unapplied(self) -> bool:
@@ -362,6 +369,8 @@ class Group(Generic[C, O]):
     def on_heartbeat_ack(self, follower: str, term: int) -> None:
         """Record that a follower acknowledged this leader's idle heartbeat."""
         self._raft.on_idle_heartbeat_ack(follower, term, self._context.clock.now)
+        if self._target_voters:
+            self.wake()  # the membership change may have been waiting for this follower
 
     def deadline(self) -> Nanos | None:
         """Return when `on_timer` is next due, or None."""
@@ -380,6 +389,16 @@ class Group(Generic[C, O]):
         """
         self.wake()
         self._raft.transfer(to, self._context.clock.now)
+
+    def set_target_voters(self, voters: tuple[str, ...]) -> None:
+        """Record the goal of a series of membership changes, or () once it is reached."""
+        if voters != self._target_voters:
+            self._target_voters, self._target_set_at = voters, self._context.clock.now
+
+    def is_ready_for_change(self, name: str) -> bool:
+        """Return whether a follower is caught up and has replied since `set_target_voters`."""
+        has_replied = (self._raft.last_contact(name) or 0) > self._target_set_at
+        return has_replied and self._raft.is_caught_up(name)
 
     def change_members(self, members: Members) -> None:
         """Propose a new membership for the group.

@@ -54,6 +54,10 @@ class GroupOwner(Protocol):
         """Whether `become_leader` was called and `step_down` has not been called since."""
 
     @property
+    def may_serve(self) -> bool:
+        """Whether the replica may start to act as leader once its group has elected it."""
+
+    @property
     def is_waiting(self) -> bool:
         """Whether to wake the replica on every heartbeat so that it can poll a condition."""
 
@@ -369,7 +373,8 @@ class Groups(Mapping[str, AnyGroup]):
         self._check_leadership(replica)
         replica.handle_outcomes()
         group = replica.group
-        if group.is_serving and replica not in self._leader_terms and self._is_registered(replica):
+        is_new_leader = group.is_serving and replica not in self._leader_terms
+        if is_new_leader and replica.may_serve and self._is_registered(replica):
             self._leader_terms[replica] = group.term
             replica.become_leader()
 

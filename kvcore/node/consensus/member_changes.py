@@ -15,6 +15,7 @@ or the new one. A permanently lost server delays only its own replacement.
 
 Lagging voters are removed first, and only once a majority of the remaining voters has caught up.
 Otherwise the group could come to depend on a server that needs the group to rejoin (ADR 0014).
+A follower counts only if it has replied since the change began: it may have failed just before.
 
 Listeners receive the log but remain learners.
 """
@@ -95,12 +96,14 @@ class MemberChanger:
         if not target_voters or not group.is_serving:
             return
         if is_done and sorted(members.learners) == sorted(listeners):
+            group.set_target_voters(())
             # A removed server votes until another one takes its place, but doesn't lead.
             if self._routes.me.is_removed and (ready := self._list_caught_up_voters(group)):
                 group.transfer(ready[0])
             return
-        leader, is_caught_up = self._routes.me.name, group.raft.is_caught_up
-        match next_step(members, target_voters, leader, is_caught_up, listeners):
+        group.set_target_voters(tuple(target_voters))
+        leader = self._routes.me.name
+        match next_step(members, target_voters, leader, group.is_ready_for_change, listeners):
             case ChangeMembers(new_members):
                 try:
                     group.change_members(new_members)
@@ -120,6 +123,7 @@ class MemberChanger:
         if not group.is_leader:
             return False
         others = [name for name in group.members.voters if name != self._routes.me.name]
+        others.sort(key=lambda name: name not in self._routes.names or group.raft.is_silent(name))
         successor = to or next(iter(self._list_caught_up_voters(group) or others), "")
         if successor:
             group.transfer(successor)

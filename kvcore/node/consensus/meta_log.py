@@ -36,6 +36,7 @@ class MetaLog:
     Attributes:
         cluster_id: Empty until the server belongs to a cluster.
         group: Replaced when the server bootstraps or joins a cluster, so don't keep a reference.
+        is_current: Whether this server knows every change to streams from before it started.
         machine: The stream assignments applied so far.
         max_lost_gid: The highest group ID that this server may have held before it lost its store.
     """
@@ -61,6 +62,7 @@ class MetaLog:
             state = self._adopt_store(state)
         self.group = self._create_group(state)
         self.max_lost_gid = int.from_bytes(self._stores[FILE].get(keys.MAX_LOST_GID) or b"")
+        self.is_current = self.group.is_alone and not self.group.raft.is_recovering
 
     def _load(self) -> tuple[State, Meta]:
         """Load the meta group's Raft state and state machine, or create them."""
@@ -145,6 +147,16 @@ class MetaLog:
         for name, assignment in self.machine.streams.items():
             if assignment.config.storage == "memory":
                 self.propose(DeleteStream(name, "", self._clock.date), None)
+
+    def check_current(self) -> bool:
+        """Set `is_current` once the log has caught up; return True if that has just happened."""
+        group = self.group
+        if self.is_current or not group.raft.is_current(group.applied):
+            return False
+        # A new leader's commit index can lag until it has committed an entry (Raft §8).
+        is_commit_known = group.raft.state.log.term(group.applied) == group.term
+        self.is_current = is_commit_known or group.is_alone
+        return self.is_current
 
     def check_recovered(self) -> None:
         """Set `max_lost_gid` once the log is recovered: later groups are new to this server."""

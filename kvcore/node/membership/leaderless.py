@@ -10,7 +10,9 @@ requests and checks the cluster's subscription interest:
     other request, otherwise                           → error 10008
 
 The meta leader receives all stream requests through wildcards, but replies only for streams that
-don't exist. Only the client's server knows whether a request reached the stream's leader.
+don't exist. Only the client's server knows whether a request reached the stream's leader. If
+that server has not heard of the stream, which may be new, it adds the header `Kvcore-Unrouted`. The
+meta leader then takes over the request, and passes it on if the stream does exist.
 
 A stream info request waits for half a second and is forwarded if a leader has appeared. Otherwise a
 server with a replica replies from local state without naming a leader, as nats-server does.
@@ -27,10 +29,13 @@ from kvcore.jetstream.api.cluster_info import ClusterView
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.errors import SYSTEM_UNAVAILABLE
 from kvcore.limits import Nanos
+from kvcore.nats import headers
 from kvcore.node.replies import ApiReplies
 from kvcore.node.requests import ApiRequests
 from kvcore.node.routing.broker import Broker, InternalSubscription, Publication
 from kvcore.node.timers import Task, Timers
+
+_UNROUTED = "Kvcore-Unrouted"
 
 
 class LeaderlessApi:
@@ -84,6 +89,19 @@ class LeaderlessApi:
             return
         if request.scope is not Scope.STREAM or request.stream not in self._view.streams():
             self._requests.handle(message)
+        elif message.source is None and headers.find(message.header or b"", _UNROUTED.encode()):
+            self._take_over(
+                Publication(message.subject, message.reply, None, message.payload), request
+            )
+
+    def _take_over(self, message: Publication, request: ApiRoute) -> None:
+        if not self._has_serving_leader(request.stream):
+            self._defer_or_reject(message, request)
+        elif self._view.leader_of(request.stream) != self._view.meta_leader():
+            self._forward(message)  # a leader on this server has already received it
+
+    def _forward(self, message: Publication) -> None:
+        self._broker.publish(message.subject, message.reply, message.header, message.payload)
 
     # -- requests from local clients --------------------------------------------------------
 
@@ -96,6 +114,12 @@ class LeaderlessApi:
                 self._defer_or_reject(message, request)
         elif not (self._view.meta_leader() and self._broker.is_served(message.subject)):
             self._defer_or_reject(message, request)
+        else:
+            self._mark_if_unrouted(message, request)
+
+    def _mark_if_unrouted(self, message: Publication, request: ApiRoute) -> None:
+        if request.scope is Scope.STREAM and not self._view.leader_of(request.stream):
+            message.header = headers.with_header(message.header, _UNROUTED, "1")
 
     def _has_serving_leader(self, stream: str) -> bool:
         """Return whether a stream has a known leader that has subscribed to its subjects."""
@@ -133,9 +157,8 @@ class LeaderlessApi:
         while self._waiting and self._waiting[0][0] <= self._clock.now:
             _, message, request = self._waiting.popleft()
             if self._has_serving_leader(request.stream) or self._is_stream_missing(request):
-                self._broker.publish(
-                    message.subject, message.reply, message.header, message.payload
-                )
+                self._mark_if_unrouted(message, request)
+                self._forward(message)
             elif request.response_type == "stream_info" and self._view.holds(request.stream):
                 actions = self._replica_api.handle(
                     message.subject, message.reply, message.payload, self._clock.date

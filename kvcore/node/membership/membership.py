@@ -9,7 +9,7 @@ A standalone server has no `Membership`. The details are in the other modules of
     leaderless.py       replies to requests while there is no leader
     gather.py           cluster-wide queries
     removed.py          a server detects that it was removed
-    quorum_loss.py      resets memory streams that a majority has lost
+    quorum_loss.py      resets memory streams that have lost their quorum
     recovery.py         forces a new cluster from one server's store
     view.py             one server's view of the cluster
 

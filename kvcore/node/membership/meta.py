@@ -42,6 +42,7 @@ class MetaReplica:
 
     name = MetaLog.name
     is_waiting = False
+    may_serve = True
 
     def __init__(
         self,
@@ -138,6 +139,9 @@ class MetaReplica:
         now = self._clock.now
         for outcome in self.group.take_outcomes():
             self._handle_outcome(replace(outcome, time=now))
+        if self._meta.check_current():
+            for replica in self._replicas:
+                replica.group.wake()  # see `StreamReplica.may_serve`
         if self._membership is not None:
             self._membership.refresh_hello()
 
@@ -184,6 +188,6 @@ class MetaReplica:
 
 def _describe_data_loss(assignment: StreamAssignment) -> dict[str, Field]:
     """Return the log fields that tell an operator that a memory stream was reset."""
-    reason = "a majority of its servers restarted, so this memory stream lost all its messages"
+    reason = "half or more of its servers restarted, so this memory stream lost all its messages"
     servers = " ".join(assignment.peers)
     return {"stream": assignment.config.name, "servers": servers, "reason": reason}

@@ -7,7 +7,7 @@ The leader checks these conditions after each meta group event, and periodically
     a removed server is connected             → see `removed.py`
     a stream is under-replicated              → assign more servers as they become available
     a stream predates the cluster             → record its current server as its placement
-    a majority lost a memory stream           → recreate it empty, in a new group
+    a memory stream lost its quorum           → recreate it empty, in a new group
     a new stream elects no leader in time     → send its client error 10008
 
 Every change is a log command or a Raft membership change. The state kept here can be lost with
@@ -175,8 +175,7 @@ class MetaLeader:
                 peers = self._view.replace_peer(name, *removed, *self._leaving, count=count)
                 break
         if peers and len(peers) < assignment.config.num_replicas and len(peers) % 2 == 0:
-            linked = self._routes.names
-            return (*peers, *sorted(removed, key=lambda peer: peer not in linked)[:1])
+            return (*peers, *sorted(removed, key=self._view.is_silent)[:1])
         return peers
 
     def reset_stream(self, name: str, gid: int) -> bool:

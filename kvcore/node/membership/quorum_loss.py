@@ -1,14 +1,14 @@
 """Detect memory streams that have permanently lost their quorum, and recreate them empty.
 
 A memory replica loses its log when it restarts, and doesn't vote or count toward a quorum until a
-leader has restored it. One crash at a time is harmless, but after a majority restarts, no leader
+leader has restored it. Once half of the voters have lost their logs, even one of two, no leader
 can ever be elected. Each leaderless memory replica therefore sends the meta leader a periodic
 `LeaderReport`, which says whether it lost its log, and a final report once it has a leader again.
 
 The meta leader resets the stream (`meta_leader.py`) when too few voters still have their logs and
 every connected replica reports that it has no leader. Voters can differ from the assigned servers,
 because changing them requires a leader. No data is discarded while a leader could still exist. A
-report is valid only while its sender stays connected.
+report is valid only while its sender stays connected and replies to the meta leader.
 
 This applies only to memory streams. If a majority of disks is lost, an operator must decide.
 """
@@ -115,6 +115,8 @@ class QuorumLoss:
             reports.pop(peer, None)
             return
         reports[peer] = report
+        for silent in list(filter(self._view.is_silent, reports)):
+            del reports[silent]
         if self._is_quorum_lost(streams[name].peers, reports):
             del self._reports[gid]
             self._reset_stream(name, gid)

@@ -5,7 +5,8 @@ the server that subscribes to its API subjects. A server with an assigned replic
 Raft state, because a former leader may still appear subscribed. Only the last known tags and
 removal status of peers are stored here.
 
-An unresponsive peer counts as online until its link is closed.
+An open link is no proof of life: a paused or partitioned peer stays online until its link closes.
+Only a group's leader, which expects replies to its heartbeats, can tell that a peer is *silent*.
 """
 
 from collections.abc import Mapping, Sequence
@@ -80,7 +81,13 @@ class LocalClusterView:
             follower.name == name and follower.nonce for follower in followers
         )
         tags = self._tags.get(name, ())
-        return PlacementCandidate(name, self.name, tags, is_online, is_joining=is_joining)
+        return PlacementCandidate(
+            name, self.name, tags, is_online, is_joining=is_joining, is_silent=self.is_silent(name)
+        )
+
+    def is_silent(self, name: str) -> bool:
+        """Return whether a server is disconnected or, on the meta leader, has stopped replying."""
+        return self._is_offline(name) or self._meta.group.raft.is_silent(name)
 
     def meta_leader(self) -> str:
         """Return the meta leader's name, or "" if unknown."""
@@ -111,7 +118,8 @@ class LocalClusterView:
         remote = self._broker.router.remote
         subscribed = [] if remote is None else remote.find_servers(_STREAM_INFO_PREFIX + stream)
         if replica is None or not self._is_assigned_here(stream):
-            return subscribed[0] if subscribed else ""
+            # A silent leader never unsubscribes, so its successor is the latest subscriber.
+            return subscribed[-1] if subscribed else ""
         return replica.group.leader if replica.group.leader in subscribed else ""
 
     def _is_assigned_here(self, stream: str) -> bool:
@@ -170,6 +178,7 @@ class LocalClusterView:
                     lag=max(raft.last_index - follower.match, 0),
                     is_offline=self._is_offline(follower.name),
                     copied=follower.percentage(raft.last_index, size),
+                    is_silent=raft.is_silent(follower.name),
                 )
                 for follower in raft.followers
             ]

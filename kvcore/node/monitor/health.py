@@ -101,7 +101,7 @@ class HealthCheck:
         """Return whether a replica has applied everything committed before this server started."""
         if replica.is_leading or self._config.cluster is None:
             return replica.is_leading
-        return replica.group.raft.is_current(replica.group.applied)
+        return replica.may_serve and replica.group.raft.is_current(replica.group.applied)
 
 
 def _check_required_options(query: MonitorQuery) -> _HealthFailure | None:

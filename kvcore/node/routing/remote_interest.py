@@ -281,7 +281,7 @@ class RemoteInterest:
         )
 
     def find_servers(self, subject: str) -> list[str]:
-        """Return the peers with an internal subscription to exactly this subject."""
+        """Return the peers with an internal subscription to exactly this subject, oldest first."""
         matches = self.interest.match(subject).plain
         internal = (sub for sub in matches if sub.is_server and not sub.link.is_closed)
         return [sub.link.peer for sub in internal if sub.subject == subject]

@@ -29,7 +29,9 @@ from kvcore.node.routing.route import Route
 
 
 class Publication:
-    """A published message that is being routed. Only `is_answered` may be modified.
+    """A published message that is being routed.
+
+    A local handler may change `is_answered` and `header` before the message is sent to peers.
 
     Attributes:
         source: The publishing client's session, or None if no local client published it.

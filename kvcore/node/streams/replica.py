@@ -22,6 +22,7 @@ from kvcore.jetstream.advisories import build_consumer_action, build_pause, buil
 from kvcore.jetstream.api.api import Api
 from kvcore.jetstream.clocks import Clock, StreamClock
 from kvcore.jetstream.commands import (
+    CreateConsumer,
     DeleteConsumer,
     Expire,
     Publish,
@@ -45,7 +46,7 @@ from kvcore.jetstream.stream.outcome import (
 )
 from kvcore.jetstream.stream.republish import build_republished
 from kvcore.jetstream.stream.stream import Stream
-from kvcore.limits import FIRST_LEADER_WAIT_NS, Nanos
+from kvcore.limits import DEFAULT_CONSUMERS_COUNT, FIRST_LEADER_WAIT_NS, Nanos
 from kvcore.node.advisories import Advisories
 from kvcore.node.config import NodeConfig
 from kvcore.node.consensus.group import Group, NotLeader
@@ -138,6 +139,14 @@ class StreamReplica:
     def name(self) -> str:
         """The stream's name."""
         return self.stream.config.name
+
+    @property
+    def may_serve(self) -> bool:
+        """False while a restarted sole voter can't know whether its stream still exists.
+
+        In a larger group, the servers that know of a deletion no longer vote.
+        """
+        return self._meta.is_current or not self.group.is_alone
 
     @property
     def is_waiting(self) -> bool:
@@ -295,15 +304,34 @@ class StreamReplica:
         """Timestamp a command and append it to the Raft log.
 
         Returns:
-            The log index, or 0 if this server is no longer the leader. The outcome reaches
-            `handle_outcomes` after the commit.
+            The log index, or 0 if this server is no longer the leader or has rejected the command.
+            The outcome reaches `handle_outcomes` after the commit.
         """
         if not self.is_leading:
+            return 0
+        if isinstance(command, CreateConsumer) and self._exceeds_default_limit(command):
+            if command.reply:
+                rejection = self._api.reject("consumer_create", errors.CONSUMERS_FULL)
+                self._replies.send(command.reply, rejection)
             return 0
         index = self._append(replace(command, time=self._stream_clock.now(self.stream.time)))
         if index and isinstance(command, DeleteConsumer):
             self._deletions[command.name] = index
         return index
+
+    def _exceeds_default_limit(self, command: CreateConsumer) -> bool:
+        """Return whether a stream without `max_consumers` has too many consumers to add this one.
+
+        Only the leader checks this. A check at apply time would drop consumers when it replays a
+        log of release 0.1.0, which had no default limit.
+        """
+        consumers, proposals = self.stream.consumers, self.group.proposals
+        if self.stream.config.max_consumers > 0 or command.action == "update":
+            return False
+        pending = {proposal.name for proposal in proposals if isinstance(proposal, CreateConsumer)}
+        count = len(consumers) + sum(name not in consumers for name in pending)
+        is_new = command.name not in consumers and command.name not in pending
+        return is_new and count >= DEFAULT_CONSUMERS_COUNT
 
     def _append(self, command: StreamCommand) -> int:
         try:
@@ -360,7 +388,8 @@ class StreamReplica:
                 self.unanswered.clear()
         if outcomes:
             self._observer.on_changed(self)
-        self._follower_reads.refresh()
+        if self.may_serve:
+            self._follower_reads.refresh()
         if self.is_waiting and self._is_served_elsewhere():
             resets, self._resets = self._resets, []
             self._broker.deliver(resets)
@@ -492,8 +521,15 @@ class StreamReplica:
             self._time_synced_members = self.group.members
             self.replicate_time()
         self._send_deferred_replies()
-        if self._config.cluster is not None:
+        if self._config.cluster is not None and not self._is_placement_outdated():
             self._member_changer.advance(self.group, self.assignment.peers)
+
+    def _is_placement_outdated(self) -> bool:
+        """Return whether the local meta log may lack a change that the group must not undo."""
+        is_rescaled = self.assignment.config.num_replicas != self.stream.config.num_replicas
+        return not self._meta.is_current or (
+            is_rescaled and self._has_newer_config(self.assignment)
+        )
 
     def _propose_progress(self) -> None:
         """Propose the consumers' delivery and ack progress."""
