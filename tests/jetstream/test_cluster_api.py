@@ -38,6 +38,9 @@ class View:
     def meta_leader(self) -> str:
         return "n1"
 
+    def meta_info(self) -> GroupInfo:
+        return GroupInfo(NAMES, "n1")
+
     def streams(self) -> Mapping[str, StreamAssignment]:
         return self.api.meta.streams
 
