@@ -1,9 +1,10 @@
-"""Consumer durability on a single server: fsync ordering and crash recovery."""
+"""Consumers on a single server: fsync ordering, crash recovery and the default limit."""
 
 import json
 
 import pytest
 
+from kvcore import limits
 from tests.support.node_harness import NodeHarness, bucket_config
 
 
@@ -129,3 +130,33 @@ def test_waiting_pull_does_not_busy_loop(server):
     turns = len(server.iterations)
     server.wait(1)
     assert len(server.iterations) - turns <= 2
+
+
+def request_consumers(server, count):
+    """Request consumers in one iteration, so that none is applied before the last request."""
+    body = json.dumps({"stream_name": "KV_b", "config": {"ack_policy": "explicit"}}).encode()
+    server.send_raw(encode_pub("$JS.API.CONSUMER.CREATE.KV_b", body, "_I.new") * count)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("max_consumers", "expected"), [(-1, 1000), (1005, 1005)])
+def test_stream_has_1000_consumers_unless_configured(server, max_consumers, expected):
+    server.request("$JS.API.STREAM.UPDATE.KV_b", bucket_config(max_consumers=max_consumers))
+    durable(server)
+    request_consumers(server, 1009)
+    server.sync()
+    server.wait(0.1)
+    assert len(server.node.streams["KV_b"].consumers) == expected
+    assert server.take_output().count(b'"err_code":10026') == 1010 - expected
+    assert "error" not in durable(server, description="an update needs no new consumer")
+
+
+def test_log_from_before_the_default_limit_keeps_its_consumers(server, monkeypatch):
+    request_consumers(server, 5)
+    assert not server.node.streams["KV_b"].consumers, "they exist only in the log"
+    monkeypatch.setattr(limits, "DEFAULT_CONSUMERS_COUNT", 3)
+    restarted = NodeHarness(server.stores)
+    restarted.sync()
+    restarted.client()
+    assert len(restarted.node.streams["KV_b"].consumers) == 5
+    assert durable(restarted)["error"]["err_code"] == 10026

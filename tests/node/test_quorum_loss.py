@@ -159,3 +159,19 @@ def test_no_reset_until_all_connected_replicas_report_leaderless():
     servers.wait(1)
     assert stream_resets(servers) == []
     assert servers.host(meta, "m").group.gid == gid
+
+
+def test_report_of_a_silent_server_does_not_reset_a_bucket():
+    servers = cluster_with_memory_bucket()
+    meta = servers.meta_leader()
+    quorum_loss = servers.nodes[meta].membership.quorum_loss
+    gid = servers.host("a", "m").group.gid
+    report = LeaderReport(gid, is_leaderless=True, has_lost_log=True, voters=servers.names)
+    silent, other = (name for name in servers.names if name != meta)
+    quorum_loss.on_report(silent, report)
+    servers.mute(silent)
+    servers.wait(1)
+    for name in (meta, other):
+        quorum_loss.on_report(name, report)
+    servers.wait(1)
+    assert stream_resets(servers) == []

@@ -198,6 +198,26 @@ def test_full_majority_rejects_writes():
         simulation.run(main())
 
 
+def test_silent_follower_does_not_count_as_free_space():
+    with Simulation(3, seed=6) as simulation:
+
+        async def main():
+            kv = await bucket(simulation, 3)
+            await limit_disks(simulation)
+            await put_all(kv)
+            assert simulation.leader("KV_b") == "n1"
+            client = await simulation.connect(servers=simulation.urls[:1])
+            kv = await client.jetstream().key_value("b")
+            simulation.partition(["n3"])
+            await asyncio.sleep(1)
+            await fill(simulation, "n2")
+            assert await put_until_rejected(kv) == (503, 10077, "no space left on device")
+            simulation.heal()
+            assert await retry_put(kv) < 3
+
+        simulation.run(main())
+
+
 def test_partitioned_leader_does_not_reject_writes():
     """A new leader with free space may have received the same message."""
     with Simulation(3, seed=8) as simulation:

@@ -16,8 +16,10 @@ from random import Random
 import pytest
 
 from kvcore import limits
+from kvcore.jetstream.errors import STREAM_NOT_FOUND
 from kvcore.sim.simulation import Simulation
 from tests.support.node_harness import bucket_config
+from tests.support.seeds import seeds
 
 FLIGHT = 5 * limits.MILLISECOND_NS  # a step-down takes about as long
 ROUNDS, BURST = 6, 24  # requests about 0.5 ms apart; a leader changes during each burst
@@ -87,3 +89,34 @@ def test_one_reply_per_request_outside_leader_changes(start):
             unanswered += not answers[number]
         total += len(asked)
     assert unanswered <= total // 20
+
+
+@pytest.mark.parametrize("seed", seeds(1, slow=5, soak=100))
+@pytest.mark.parametrize(("servers", "replicas"), [(3, 1), (3, 3), (5, 3)])
+@pytest.mark.parametrize("delay", [0, 0.005])
+def test_opening_a_bucket_during_its_creation_gets_one_reply(seed, servers, replicas, delay):
+    """With a delay, the last server hears of the bucket only after it has a leader."""
+    subjects = ["$JS.API.STREAM.INFO.KV_b"] * 150
+    subjects[20] = subjects[31] = "$JS.API.STREAM.CREATE.KV_b"
+    config = json.dumps(bucket_config("b", num_replicas=replicas)).encode()
+    replies, error_codes = Counter(), set()
+
+    async def on_reply(message):
+        replies[message.subject] += 1
+        error_codes.add(json.loads(message.data).get("error", {}).get("err_code"))
+
+    async def main():
+        clients = [await simulation.connect(servers=[url]) for url in simulation.urls]
+        await clients[0].subscribe("reply.*", cb=on_reply)
+        await asyncio.sleep(1)
+        simulation.slow_links(f"n{servers}", delay)
+        for number, subject in enumerate(subjects):
+            body = config if "CREATE" in subject else b""
+            await clients[number % servers].publish(subject, body, reply=f"reply.{number}")
+            await asyncio.sleep(0.0002)
+        await asyncio.sleep(5)
+
+    with Simulation(servers=servers, seed=seed) as simulation:
+        simulation.run(main())
+    assert replies == {f"reply.{number}": 1 for number in range(len(subjects))}
+    assert error_codes == {None, STREAM_NOT_FOUND.err_code}

@@ -284,7 +284,7 @@ def _describe_lag(cluster: dict[str, Any]) -> str:
     replicas = cluster.get("replicas") or []
     lagging = [peer for peer in replicas if not peer["current"]]
     problems = [
-        f"{peer['name']} {'is offline' if peer.get('offline') else 'is catching up'}"
+        f"{peer['name']} {'is offline' if peer.get('offline') else 'is not current'}"
         for peer in lagging
     ]
     count = 1 + len(replicas)

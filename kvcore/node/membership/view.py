@@ -135,6 +135,8 @@ class LocalClusterView:
         replica = self._replicas[stream]
         since = self._clock.date_of(replica.leading_since)
         info = self.describe_group(replica.group, since, replica.stream.size_bytes)
+        if not replica.may_serve:
+            info = replace(info, leader="")
         servers = self._meta.group.members.names
         removed = [name for name in info.members if name not in servers or self.was_removed(name)]
         return replace(info, removed=tuple(removed)) if removed else info

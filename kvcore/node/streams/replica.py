@@ -16,6 +16,7 @@ from typing import Protocol, TypeAlias
 
 from msgspec.structs import replace
 
+from kvcore import limits
 from kvcore.jetstream import errors
 from kvcore.jetstream.actions import Delivery
 from kvcore.jetstream.advisories import build_consumer_action, build_pause, build_stream_action
@@ -46,7 +47,7 @@ from kvcore.jetstream.stream.outcome import (
 )
 from kvcore.jetstream.stream.republish import build_republished
 from kvcore.jetstream.stream.stream import Stream
-from kvcore.limits import DEFAULT_CONSUMERS_COUNT, FIRST_LEADER_WAIT_NS, Nanos
+from kvcore.limits import Nanos
 from kvcore.node.advisories import Advisories
 from kvcore.node.config import NodeConfig
 from kvcore.node.consensus.group import Group, NotLeader
@@ -229,7 +230,7 @@ class StreamReplica:
     def _has_timed_out(self, outcome: MetaOutcome) -> bool:
         """Return whether the meta leader has already timed out this request."""
         can_time_out = self._config.cluster is not None and bool(outcome.reply)
-        return can_time_out and self._clock.now >= outcome.time + FIRST_LEADER_WAIT_NS
+        return can_time_out and self._clock.now >= outcome.time + limits.FIRST_LEADER_WAIT_NS
 
     def step_down(self) -> None:
         """Stop serving as leader. Pending requests get no reply from this server.
@@ -331,7 +332,7 @@ class StreamReplica:
         pending = {proposal.name for proposal in proposals if isinstance(proposal, CreateConsumer)}
         count = len(consumers) + sum(name not in consumers for name in pending)
         is_new = command.name not in consumers and command.name not in pending
-        return is_new and count >= DEFAULT_CONSUMERS_COUNT
+        return is_new and count >= limits.DEFAULT_CONSUMERS_COUNT
 
     def _append(self, command: StreamCommand) -> int:
         try:

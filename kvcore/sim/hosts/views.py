@@ -129,7 +129,7 @@ def find_leader(hosts: Iterable[SimulatedHost], group: str) -> SimulatedHost | N
 
 
 def transfer_leadership(leader: SimulatedHost, group: str, to: str) -> None:
-    """Transfer leadership of a group to the server `to`, or to any follower.
+    """Transfer leadership of a group to the server `to`, or to a follower that still replies.
 
     Raises:
         ValueError: `to` is not a voter, or the group has no other voter.
@@ -143,7 +143,7 @@ def transfer_leadership(leader: SimulatedHost, group: str, to: str) -> None:
         raise ValueError(
             f"{to} is not a voting follower in {group}; choose from {', '.join(voters)}"
         )
-    node.groups[group].transfer(to or voters[0])
+    node.groups[group].transfer(to or min(voters, key=node.groups[group].raft.is_silent))
     leader.wake()
 
 

@@ -1,0 +1,107 @@
+"""What a server does with its buckets while it may have missed changes to them."""
+
+import asyncio
+
+import pytest
+from nats.errors import NoRespondersError
+from nats.js.errors import NoStreamResponseError
+
+from kvcore.cluster import run_isolated
+
+GET = "$JS.API.DIRECT.GET.KV_b.$KV.b.k"
+
+
+async def create_bucket(js, value, **config):
+    await js.add_stream(name="KV_b", subjects=["$KV.b.>"], allow_direct=True, **config)
+    await asyncio.sleep(0.1)
+    await js.publish("$KV.b.k", value)
+
+
+@pytest.mark.parametrize(
+    "config", [{}, {"storage": "memory"}, {"metadata": {"kvcore.reads": "any"}}]
+)
+def test_restarted_sole_voter_does_not_serve_a_deleted_bucket(config):
+    async def main(cluster):
+        js = (await cluster.connect(server="n2")).jetstream()
+        await create_bucket(js, b"old", **config)
+        assert await cluster.leader("b") == "n1"
+        await cluster.crash("n1")
+        await asyncio.sleep(1)
+        await js.delete_key_value("b")
+        await create_bucket(js, b"new")
+        await cluster.partition(["n1"])
+        await cluster.restart("n1")
+        client = await cluster.connect(server="n1")
+        with pytest.raises(NoRespondersError):
+            await client.request(GET)
+        with pytest.raises(NoStreamResponseError):
+            await client.jetstream().publish("$KV.b.k", b"lost")
+        await cluster.heal()
+        await asyncio.sleep(3)
+        assert (await client.request(GET)).data == b"new"
+
+    run_isolated(main, seed=1, servers=3)
+
+
+@pytest.mark.parametrize("is_recovered", [False, True])
+def test_sole_voter_needs_a_meta_leader_only_once_after_a_restart(is_recovered):
+    async def main(cluster):
+        await create_bucket((await cluster.connect()).jetstream(), b"v")
+        await cluster.crash("n2")
+        await cluster.crash("n3")
+        await cluster.restart("n1")
+        with pytest.raises(NoRespondersError):
+            await (await cluster.connect(server="n1")).request(GET)
+        assert await cluster.replicas("b") == [], "it must not be reported as the leader"
+        if is_recovered:
+            await cluster.recover("n1")
+        else:
+            await cluster.restart("n2")
+            await asyncio.sleep(2)
+            await cluster.crash("n2")
+        await asyncio.sleep(2)
+        assert (await (await cluster.connect(server="n1")).request(GET)).data == b"v"
+
+    run_isolated(main, seed=1, servers=3)
+
+
+def test_one_replica_bucket_serves_when_restart_returns():
+    async def main(cluster):
+        await create_bucket((await cluster.connect()).jetstream(), b"v")
+        for _ in range(3):
+            await cluster.power_cut("n1")
+            await cluster.restart("n1")
+            assert (await (await cluster.connect(server="n1")).request(GET)).data == b"v"
+
+    run_isolated(main, seed=1, servers=3)
+
+
+def test_replicated_bucket_serves_after_a_restart_without_a_meta_leader():
+    async def main(cluster):
+        await create_bucket((await cluster.connect()).jetstream(), b"v", num_replicas=3)
+        await asyncio.sleep(0.1)
+        for server in cluster.servers:
+            await cluster.crash(server.name)
+        await cluster.restart("n1")
+        await cluster.restart("n2")
+        await asyncio.sleep(2)
+        assert await cluster.leader("_meta_") == ""
+        assert (await (await cluster.connect(server="n1")).request(GET)).data == b"v"
+
+    run_isolated(main, seed=1, servers=5)
+
+
+def test_leader_that_missed_a_scale_up_does_not_undo_it():
+    async def main(cluster):
+        js = (await cluster.connect(server="n1")).jetstream()
+        await create_bucket(js, b"v", num_replicas=2)
+        await cluster.move_leader("b", "n1")
+        await cluster.move_leader("_meta_", "n5")
+        cluster.simulation.cut("n5", "n2")
+        await js.update_stream((await js.stream_info("KV_b")).config, num_replicas=3)
+        await asyncio.sleep(1)
+        await cluster.move_leader("b", "n2")
+        await asyncio.sleep(1)
+        assert {view.voters for view in cluster.views("b")} == {("n1", "n2", "n3")}
+
+    run_isolated(main, seed=1, servers=5)
