@@ -6,6 +6,8 @@ import pytest
 
 from kvcore.node.consensus.member_changes import ChangeMembers, TransferLeadership, next_step
 from kvcore.raft.entry import Members
+from tests.support.cluster_harness import ClusterHarness
+from tests.support.node_harness import bucket_config
 
 
 def plan_steps(start: tuple[str, ...], wanted: tuple[str, ...], own: str) -> list[Members | str]:
@@ -75,3 +77,14 @@ def test_every_change_is_reached_one_server_at_a_time(size, after):
             )
             assert len(moved) == 1
             before = step
+
+
+def test_late_leave_reply_does_not_affect_a_recreated_bucket():
+    servers = ClusterHarness(3)
+    servers.create("b")
+    gid, leaving = servers.host("a", "b").group.gid, servers.follower("b")
+    servers.call_api("a", "STREAM.UPDATE.KV_b", bucket_config("b", num_replicas=1), seconds=0.1)
+    servers.call_api("a", "STREAM.DELETE.KV_b", seconds=0.1)
+    servers.create("b")
+    servers.nodes[leaving].membership.on_leave_reply(gid)
+    assert servers.holders("b") == ["a", "b", "c"]

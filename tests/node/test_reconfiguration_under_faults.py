@@ -1,12 +1,14 @@
 """Buckets are created, changed and deleted while servers are paused, partitioned or down.
 
 No acknowledged write is lost, no deleted value returns, no change stops a bucket that was serving,
-and the replicas converge. `may_serve_deleted` holds the exceptions of docs/fault-model.md.
+and the replicas converge. `may_serve_deleted` and `has_partial_partition` are the exceptions that
+docs/fault-model.md lists.
 
 A replica may catch up live, from its own log after a restart, from the leader's full log as a new
 member, or from a snapshot when logs are short.
 """
 
+from itertools import permutations
 from random import Random
 
 import pytest
@@ -54,6 +56,13 @@ class FaultInjectionRun(ClusterHarness):
             not host.group.is_alone or host.group.gid not in self.deleted_before_start[name]
             for name, host in self.hosts(bucket).items()
             if host.group.gid != self.gid(bucket) and host.group.is_leader
+        )
+
+    def has_partial_partition(self, bucket):
+        """Return whether two replicas reach a third, but not each other."""
+        return any(
+            (one, other) not in self.pipes and {(one, bridge), (other, bridge)} <= set(self.pipes)
+            for one, other, bridge in permutations(self.holders(bucket), 3)
         )
 
     def draw_config(self, bucket):
@@ -153,7 +162,7 @@ class FaultInjectionRun(ClusterHarness):
             if not was_available or self.gid(bucket) != gid or self.is_available(bucket):
                 return
             self.wait(0.1)
-        raise AssertionError("a change stopped a bucket that was serving")
+        assert self.has_partial_partition(bucket), "a change stopped a bucket that was serving"
 
     def transfer_leadership(self):
         bucket = self.fault_rng.choice(BUCKETS)

@@ -257,10 +257,10 @@ class Membership:
 
     def on_leave_reply(self, gid: int) -> None:
         """Delete the local replica after its leader has confirmed the removal."""
-        replica = next(
-            (leaving for leaving in self._leave_request_at if leaving.group.gid == gid), None
-        )
-        if replica is not None and not self._is_assigned_here(replica):
+        replica = self._replicas.find_by_gid(gid)  # None if the stream was deleted in the meantime
+        if replica is None or replica not in self._leave_request_at:
+            return
+        if not self._is_assigned_here(replica):
             del self._leave_request_at[replica]
             self._lifecycle.remove_replica(replica)
             self._tracer.record(
