@@ -105,3 +105,43 @@ def test_leader_that_missed_a_scale_up_does_not_undo_it():
         assert {view.voters for view in cluster.views("b")} == {("n1", "n2", "n3")}
 
     run_isolated(main, seed=1, servers=5)
+
+
+def test_leader_that_missed_a_move_does_not_undo_it():
+    async def main(cluster):
+        client = await cluster.connect(server="n1")
+        await create_bucket(client.jetstream(), b"v", num_replicas=3)
+        await cluster.move_leader("_meta_", "n5")
+        cluster.simulation.cut("n5", "n2")
+        cluster.simulation.cut("n5", "n3")
+        await client.request("$JS.API.STREAM.PEER.REMOVE.KV_b", b'{"peer": "n3"}')
+        await asyncio.sleep(1)
+        await cluster.move_leader("b", "n2")
+        await asyncio.sleep(2)
+        assert [replica.server for replica in await cluster.replicas("b")] == ["n1", "n2", "n4"]
+
+    run_isolated(main, seed=1, servers=5)
+
+
+def test_bucket_can_be_edited_after_recovery_from_an_outdated_meta_log():
+    async def main(cluster):
+        js = (await cluster.connect(server="n1")).jetstream()
+        await create_bucket(js, b"v", num_replicas=3)
+        config = (await js.stream_info("KV_b")).config
+        await cluster.move_leader("_meta_", "n3")
+        cluster.simulation.cut("n3", "n2")
+        for _ in range(20):
+            await js.update_stream(config)
+        await cluster.replace_disk("n1")
+        await cluster.replace_disk("n3")
+        await cluster.recover("n2")
+        await cluster.heal()
+        await cluster.restart("n1")
+        await cluster.restart("n3")
+        await asyncio.sleep(10)
+        await cluster.move_leader("_meta_", "n3")
+        await asyncio.sleep(0.1)
+        js = (await cluster.connect(server="n2")).jetstream()
+        assert (await js.update_stream(config, num_replicas=1)).config.num_replicas == 1
+
+    run_isolated(main, seed=1, servers=3)

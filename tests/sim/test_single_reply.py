@@ -91,11 +91,11 @@ def test_one_reply_per_request_outside_leader_changes(start):
     assert unanswered <= total // 20
 
 
-@pytest.mark.parametrize("seed", seeds(1, slow=5, soak=100))
-@pytest.mark.parametrize(("servers", "replicas"), [(3, 1), (3, 3), (5, 3)])
-@pytest.mark.parametrize("delay", [0, 0.005])
-def test_opening_a_bucket_during_its_creation_gets_one_reply(seed, servers, replicas, delay):
-    """With a delay, the last server hears of the bucket only after it has a leader."""
+@pytest.mark.parametrize("seed", seeds(1, slow=3, soak=30))
+@pytest.mark.parametrize(("servers", "replicas"), [(3, 1), (3, 2), (5, 3)])
+@pytest.mark.parametrize("fault", ["none", "slow links", "paused predecessor"])
+def test_opening_a_bucket_during_its_creation_gets_one_reply(seed, servers, replicas, fault):
+    """With slow links, the last server hears of the bucket only after it has a leader."""
     subjects = ["$JS.API.STREAM.INFO.KV_b"] * 150
     subjects[20] = subjects[31] = "$JS.API.STREAM.CREATE.KV_b"
     config = json.dumps(bucket_config("b", num_replicas=replicas)).encode()
@@ -107,12 +107,19 @@ def test_opening_a_bucket_during_its_creation_gets_one_reply(seed, servers, repl
 
     async def main():
         clients = [await simulation.connect(servers=[url]) for url in simulation.urls]
+        if fault == "paused predecessor":
+            await clients.pop(0).jetstream().create_key_value(bucket="b")
+            await asyncio.sleep(0.1)
+            simulation.pause("n1")
+            await asyncio.sleep(2)
+            await clients[0].jetstream().delete_key_value("b")
         await clients[0].subscribe("reply.*", cb=on_reply)
         await asyncio.sleep(1)
-        simulation.slow_links(f"n{servers}", delay)
+        if fault == "slow links":
+            simulation.slow_links(f"n{servers}", 0.005)
         for number, subject in enumerate(subjects):
             body = config if "CREATE" in subject else b""
-            await clients[number % servers].publish(subject, body, reply=f"reply.{number}")
+            await clients[number % len(clients)].publish(subject, body, reply=f"reply.{number}")
             await asyncio.sleep(0.0002)
         await asyncio.sleep(5)
 

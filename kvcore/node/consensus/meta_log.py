@@ -148,15 +148,13 @@ class MetaLog:
             if assignment.config.storage == "memory":
                 self.propose(DeleteStream(name, "", self._clock.date), None)
 
-    def check_current(self) -> bool:
-        """Set `is_current` once the log has caught up; return True if that has just happened."""
+    def check_current(self) -> None:
+        """Set `is_current` once the log has caught up."""
         group = self.group
-        if self.is_current or not group.raft.is_current(group.applied):
-            return False
-        # A new leader's commit index can lag until it has committed an entry (Raft §8).
-        is_commit_known = group.raft.state.log.term(group.applied) == group.term
-        self.is_current = is_commit_known or group.is_alone
-        return self.is_current
+        if not self.is_current and group.raft.is_current(group.applied):
+            # A new leader's commit index can lag until it has committed an entry (Raft §8).
+            is_commit_known = group.raft.state.log.term(group.applied) == group.term
+            self.is_current = is_commit_known or group.is_alone
 
     def check_recovered(self) -> None:
         """Set `max_lost_gid` once the log is recovered: later groups are new to this server."""

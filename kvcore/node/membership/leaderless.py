@@ -11,31 +11,31 @@ requests and checks the cluster's subscription interest:
 
 The meta leader receives all stream requests through wildcards, but replies only for streams that
 don't exist. Only the client's server knows whether a request reached the stream's leader. If
-that server has not heard of the stream, which may be new, it adds the header `Kvcore-Unrouted`. The
-meta leader then takes over the request, and passes it on if the stream does exist.
+that server is unsure, because the stream may have just been created, it adds a header that names
+the presumed leader, if any. When that is wrong, the meta leader takes over the request.
 
 A stream info request waits for half a second and is forwarded if a leader has appeared. Otherwise a
 server with a replica replies from local state without naming a leader, as nats-server does.
 
 A request gets no reply if its server has not yet detected a partition, or if the leader steps down
-while the request is in flight.
+while the request is in flight. One that races with the stream's deletion can get two.
 """
 
 from collections import deque
 
 from kvcore import limits
 from kvcore.jetstream.api.api import Api, ApiRoute, Scope, resolve_route
-from kvcore.jetstream.api.cluster_info import ClusterView
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.errors import SYSTEM_UNAVAILABLE
 from kvcore.limits import Nanos
 from kvcore.nats import headers
+from kvcore.node.membership.view import LocalClusterView
 from kvcore.node.replies import ApiReplies
 from kvcore.node.requests import ApiRequests
 from kvcore.node.routing.broker import Broker, InternalSubscription, Publication
 from kvcore.node.timers import Task, Timers
 
-_UNROUTED = "Kvcore-Unrouted"
+_ROUTED_TO = "Kvcore-Routed-To"
 
 
 class LeaderlessApi:
@@ -50,7 +50,7 @@ class LeaderlessApi:
         timers: Timers[Task],
         broker: Broker,
         replies: ApiReplies,
-        view: ClusterView,
+        view: LocalClusterView,
         api: Api,
         replica_api: Api,
         requests: ApiRequests,
@@ -89,16 +89,19 @@ class LeaderlessApi:
             return
         if request.scope is not Scope.STREAM or request.stream not in self._view.streams():
             self._requests.handle(message)
-        elif message.source is None and headers.find(message.header or b"", _UNROUTED.encode()):
-            self._take_over(
-                Publication(message.subject, message.reply, None, message.payload), request
-            )
+        elif message.source is None and self._is_misrouted(message, request):
+            unmarked = Publication(message.subject, message.reply, None, message.payload)
+            if not self._has_serving_leader(request.stream):
+                self._defer_or_reject(unmarked, request)
+            elif self._view.leader_of(request.stream) != self._view.own:
+                self._forward(unmarked)  # a leader on this server has already received it
 
-    def _take_over(self, message: Publication, request: ApiRoute) -> None:
-        if not self._has_serving_leader(request.stream):
-            self._defer_or_reject(message, request)
-        elif self._view.leader_of(request.stream) != self._view.meta_leader():
-            self._forward(message)  # a leader on this server has already received it
+    def _is_misrouted(self, message: Publication, request: ApiRoute) -> bool:
+        recipient = headers.find(message.header or b"", _ROUTED_TO.encode())
+        if not recipient:
+            return recipient is not None
+        # A silent server may still execute the request, so only a read is safe to repeat.
+        return request.waits_for_leader and self._view.is_former_leader(recipient, request.stream)
 
     def _forward(self, message: Publication) -> None:
         self._broker.publish(message.subject, message.reply, message.header, message.payload)
@@ -110,16 +113,21 @@ class LeaderlessApi:
         if request is None or message.source is None:
             return
         if request.scope is Scope.STREAM and request.stream in self._view.streams():
-            if not self._has_serving_leader(request.stream):
-                self._defer_or_reject(message, request)
-        elif not (self._view.meta_leader() and self._broker.is_served(message.subject)):
-            self._defer_or_reject(message, request)
+            is_served = self._has_serving_leader(request.stream)
         else:
-            self._mark_if_unrouted(message, request)
+            is_served = bool(self._view.meta_leader()) and self._broker.is_served(message.subject)
+        if is_served:
+            self._mark_if_unsure(message, request)
+        else:
+            self._defer_or_reject(message, request)
 
-    def _mark_if_unrouted(self, message: Publication, request: ApiRoute) -> None:
-        if request.scope is Scope.STREAM and not self._view.leader_of(request.stream):
-            message.header = headers.with_header(message.header, _UNROUTED, "1")
+    def _mark_if_unsure(self, message: Publication, request: ApiRoute) -> None:
+        if request.scope is not Scope.STREAM:
+            return
+        leader = self._view.leader_of(request.stream)
+        assignment = self._view.streams().get(request.stream)
+        if assignment is None or leader not in assignment.peers:
+            message.header = headers.with_header(message.header, _ROUTED_TO, leader)
 
     def _has_serving_leader(self, stream: str) -> bool:
         """Return whether a stream has a known leader that has subscribed to its subjects."""
@@ -157,7 +165,7 @@ class LeaderlessApi:
         while self._waiting and self._waiting[0][0] <= self._clock.now:
             _, message, request = self._waiting.popleft()
             if self._has_serving_leader(request.stream) or self._is_stream_missing(request):
-                self._mark_if_unrouted(message, request)
+                self._mark_if_unsure(message, request)
                 self._forward(message)
             elif request.response_type == "stream_info" and self._view.holds(request.stream):
                 actions = self._replica_api.handle(

@@ -69,6 +69,7 @@ class MetaReplica:
         self._membership = membership
         self.is_leading = False
         self._subscriptions: list[InternalSubscription] = []
+        self._last_status = (meta.is_current, "")  # the second item is the meta leader
 
     @property
     def group(self) -> MetaGroup:
@@ -139,9 +140,11 @@ class MetaReplica:
         now = self._clock.now
         for outcome in self.group.take_outcomes():
             self._handle_outcome(replace(outcome, time=now))
-        if self._meta.check_current():
+        self._meta.check_current()
+        if (status := (self._meta.is_current, self.group.leader)) != self._last_status:
+            self._last_status = status
             for replica in self._replicas:
-                replica.group.wake()  # see `StreamReplica.may_serve`
+                replica.group.wake()  # it may be waiting to serve, or to change its members
         if self._membership is not None:
             self._membership.refresh_hello()
 

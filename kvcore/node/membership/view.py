@@ -119,8 +119,14 @@ class LocalClusterView:
         subscribed = [] if remote is None else remote.find_servers(_STREAM_INFO_PREFIX + stream)
         if replica is None or not self._is_assigned_here(stream):
             # A silent leader never unsubscribes, so its successor is the latest subscriber.
-            return subscribed[-1] if subscribed else ""
+            latest = subscribed[-1] if subscribed else ""
+            return "" if self.is_former_leader(latest, stream) else latest
         return replica.group.leader if replica.group.leader in subscribed else ""
+
+    def is_former_leader(self, name: str, stream: str) -> bool:
+        """Return whether a stream's subscriber is silent and has no assigned replica of it."""
+        assignment = self.streams().get(stream)
+        return assignment is not None and name not in assignment.peers and self.is_silent(name)
 
     def _is_assigned_here(self, stream: str) -> bool:
         """Return whether the stream is assigned to this server.

@@ -169,8 +169,11 @@ class StreamReplica:
         self._time_synced_members = self.group.members
         self.sync_wall_clock()
         self._resets.clear()
-        has_newer_config = self._has_newer_config(self.assignment)
-        self.is_configured = has_newer_config or self.assignment.config == self.stream.config
+        if self.assignment.meta_index < self.stream.meta_index:
+            # After a recovery the stream must adopt the lower index, or it would ignore updates.
+            self.is_configured = self._has_newer_config(self.assignment)
+        else:
+            self.is_configured = self.assignment.config == self.stream.config
         self._tracer.record("stream-leader", stream=self.name, term=self.group.term)
         self._disk.check_leadership()
         self._observer.on_changed(self)
@@ -522,15 +525,15 @@ class StreamReplica:
             self._time_synced_members = self.group.members
             self.replicate_time()
         self._send_deferred_replies()
-        if self._config.cluster is not None and not self._is_placement_outdated():
+        if self._config.cluster is not None and not self._may_have_old_placement():
             self._member_changer.advance(self.group, self.assignment.peers)
 
-    def _is_placement_outdated(self) -> bool:
+    def _may_have_old_placement(self) -> bool:
         """Return whether the local meta log may lack a change that the group must not undo."""
-        is_rescaled = self.assignment.config.num_replicas != self.stream.config.num_replicas
-        return not self._meta.is_current or (
-            is_rescaled and self._has_newer_config(self.assignment)
-        )
+        if not (self._meta.is_current and self._meta.group.leader):
+            return True
+        assignment = self.assignment
+        return self._has_newer_config(assignment) and assignment.config != self.stream.config
 
     def _propose_progress(self) -> None:
         """Propose the consumers' delivery and ack progress."""
