@@ -204,10 +204,11 @@ def _print_contents(members: tuple[str, ...], streams: list[RecoveredStream]) ->
 def _describe_stream(stream: RecoveredStream) -> str:
     match stream.kept:
         case SurvivingData.MEMORY:
-            return "memory storage: restarts empty"
+            return "memory storage: no data on disk"
         case SurvivingData.NOTHING:
-            others = f": keep the disks of {', '.join(stream.others)}" if stream.others else ""
-            return f"no replica here{others}"
+            # A stream is assigned to a removed server's successor before its data has moved.
+            holders = f"{', '.join(stream.others)} and of any removed server"
+            return "no replica here" + (f": keep the disks of {holders}" if stream.others else "")
         case _:
             count = f"{stream.messages:,} message{'s' if stream.messages != 1 else ''}"
             last = f", last written at {rfc3339(stream.last_time)}" if stream.last_time else ""

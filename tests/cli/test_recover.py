@@ -122,7 +122,8 @@ def test_names_the_disks_that_may_hold_a_missing_bucket(tmp_path, capsys):
     save_store(servers, survivor, tmp_path)
     assert recover(tmp_path, survivor, skip_prompt=True) == 0
     holders = ", ".join(sorted(servers.hosts("x")))
-    assert f"KV_x  no replica here: keep the disks of {holders}\n" in capsys.readouterr().out
+    advice = f"keep the disks of {holders} and of any removed server"
+    assert f"KV_x  no replica here: {advice}\n" in capsys.readouterr().out
 
 
 def serve(stores):

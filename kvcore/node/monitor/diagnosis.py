@@ -120,5 +120,6 @@ class Diagnosis:
             "a leader",
             f"{advice}. If a majority of its replicas ({', '.join(sorted(peers))}) has lost its "
             "store for good, save a surviving replica with `kvcore recover --into` before you "
-            "delete the stream (docs/clusters.md). Never start a member from a backup of its store",
+            "delete the stream (docs/clusters.md); a removed server may still hold one. "
+            "Never start a member from a backup of its store",
         )
