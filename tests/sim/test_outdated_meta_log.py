@@ -43,6 +43,25 @@ def test_restarted_sole_voter_does_not_serve_a_deleted_bucket(config):
     run_isolated(main, seed=1, servers=3)
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_power_cut_does_not_bring_back_a_deleted_bucket(seed):
+    async def main(cluster):
+        js = (await cluster.connect()).jetstream()
+        await create_bucket(js, b"old", num_replicas=3)
+        await js.delete_key_value("b")
+        await asyncio.sleep(0.1)
+        await cluster.partition(["n1", "n2"])
+        for name in ("n1", "n2"):
+            await cluster.power_cut(name)
+        for name in ("n1", "n2"):
+            await cluster.restart(name)
+        await asyncio.sleep(2)
+        with pytest.raises(NoRespondersError):
+            await (await cluster.connect(server="n1")).request(GET)
+
+    run_isolated(main, seed=seed, servers=5)
+
+
 @pytest.mark.parametrize("is_recovered", [False, True])
 def test_sole_voter_needs_a_meta_leader_only_once_after_a_restart(is_recovered):
     async def main(cluster):

@@ -201,6 +201,7 @@ class Groups(Mapping[str, AnyGroup]):
         self._tickets: SyncTickets[GroupOwner] = SyncTickets()
         self._timers: Timers[GroupOwner] = Timers()
         self._awaiting_sync: list[tuple[GroupOwner, int]] = []
+        self._is_sync_requested = False
         self._leader_terms: dict[GroupOwner, int] = {}  # the term in which each became leader
         self._early_messages: deque[tuple[int, str, bytes]] = deque(maxlen=_EARLY_MESSAGES_COUNT)
 
@@ -237,6 +238,10 @@ class Groups(Mapping[str, AnyGroup]):
         self._heartbeats.forget(replica)
         self.awake.pop(replica.group.gid, None)
         self._leader_terms.pop(replica, None)
+
+    def request_sync(self) -> None:
+        """Fsync this iteration's writes, even if no group waits for them."""
+        self._is_sync_requested = True
 
     def _is_registered(self, replica: GroupOwner) -> bool:
         return self._by_gid.get(replica.group.gid) is replica
@@ -342,7 +347,8 @@ class Groups(Mapping[str, AnyGroup]):
         while self.awake:
             self._flush_group(next(iter(self.awake)))
         awaiting, self._awaiting_sync = self._awaiting_sync, []
-        return self._tickets.issue(awaiting) if awaiting else None
+        is_requested, self._is_sync_requested = self._is_sync_requested, False
+        return self._tickets.issue(awaiting) if awaiting or is_requested else None
 
     def _flush_group(self, gid: int) -> None:
         del self.awake[gid]

@@ -146,6 +146,9 @@ class ReplicaLifecycle:
             return
         replica.on_deleted()
         self.remove_replica(replica)
+        if self._config.cluster is not None:
+            # Replicas that a power cut brought back could elect a leader without the meta group.
+            self._groups.request_sync()
         self._tracer.record("stream-deleted", stream=assignment.config.name)
 
     def remove_replica(self, replica: StreamReplica) -> None:
