@@ -37,6 +37,7 @@ from kvcore.node.config import ClusterConfig, NodeConfig
 from kvcore.node.effect_runner import SyncPolicy
 from kvcore.node.node import Node
 from kvcore.raft.custom import MakeConsensus
+from kvcore.sim.active_faults import ActiveFaults
 from kvcore.sim.errors import CLIENT_METHODS, CLOSED_MESSAGE, disable_methods
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.sim.hosts.host import HostState, SimulatedHost
@@ -53,6 +54,7 @@ from kvcore.sim.hosts.views import (
 )
 from kvcore.sim.network.client_traffic import WatchDelivery
 from kvcore.sim.network.exchange_recorder import Exchange
+from kvcore.sim.network.partitions import MANUAL, PartitionLayers
 from kvcore.sim.network.peer_links import Pair, PeerLinks
 from kvcore.sim.profiles import ProfileName, get_profile
 from kvcore.sim.runtime import runner
@@ -140,8 +142,8 @@ class Simulation:
         self.links = PeerLinks(self.loop, f"{seed}/links", self.records)
         self._clients: list[Client] = []
         self.client_names = self._network.client_names
-        self._partitioned: dict[Pair, None] = {}  # pairs of servers, or of a client and a server
-        self._one_way_cuts: dict[Pair, None] = {}
+        self._partitions = PartitionLayers()
+        self.active_faults = ActiveFaults()
         self._had_leader = False
         PATCH.install()
         self.hosts = self._make_hosts(tuple(names) or tuple(f"n{n + 1}" for n in range(servers)))
@@ -359,6 +361,7 @@ class Simulation:
         """Kill the server's process. All written data survives, even if it was not synced."""
         host = self._get_running_host(name)
         self._journal_call("crash", host.name)
+        host.needs_manual_restart = True
         host.crash()
 
     def crash_after_effects(self, name: str | None, count: int, power_cut: bool = False) -> None:
@@ -385,6 +388,7 @@ class Simulation:
         """Shut the server down gracefully, as on SIGTERM, transferring leadership of its groups."""
         host = self._get_running_host(name)
         self._journal_call("shut_down", host.name)
+        host.needs_manual_restart = True
         host.shut_down()
 
     def restart(self, name: str | None = None) -> None:
@@ -417,6 +421,7 @@ class Simulation:
         """Cut the host's power. Unsynced writes may be lost."""
         host = self._get_running_host(name)
         self._journal_call("power_cut", host.name)
+        host.needs_manual_restart = True
         host.power_cut()
 
     def step_down(self, group: str, to: str = "") -> None:
@@ -473,7 +478,7 @@ class Simulation:
 
         A group lists server names and client connection names. Unlisted servers form one more
         group, and unlisted clients can reach every server. This replaces any earlier partition,
-        except the one-way partitions from `cut`.
+        except those from `cut` and `add_partition`.
 
         As with TCP, a partitioned client's data is delayed, and arrives when the partition heals.
         """
@@ -483,30 +488,60 @@ class Simulation:
             raise ValueError("a server or client can't be in two groups")
         sides.append([name for name in self.hosts if name not in named])
         self._journal_call("partition", *groups)
-        self._partitioned = {
-            (sender, receiver): None
-            for side in sides
-            for sender in side
-            for other_side in sides
-            for receiver in other_side
-            if other_side is not side
-        }
-        text = " | ".join(" ".join(side) for side in sides if side)
-        self.note("partition", groups=text)
+        self._partitions.sides[MANUAL] = sides
+        self.note("partition", groups=self._partitions.describe_sides())
         self._apply_partitions()
 
     def cut(self, sender: str, to: str) -> None:
         """Drop all traffic from `sender` to `to`, leaving the opposite direction open."""
         pair = self.host(sender).name, self.host(to).name
         self._journal_call("cut", *pair)
-        self._one_way_cuts[pair] = None
+        self._add_cut(MANUAL, *pair)
+
+    def _add_cut(self, number: int, sender: str, to: str) -> None:
+        self._partitions.cuts.setdefault(number, []).append((sender, to))
         self.note("cut", sender=sender, to=to)
         self._apply_partitions()
+
+    def add_partition(self, side: Sequence[str], cuts: Sequence[Pair]) -> int:
+        """Separate the servers in `side` from the rest, and `cut` each pair in `cuts`.
+
+        Earlier partitions stay in force. Returns the number to pass to `remove_partition`.
+        """
+        self._journal_call("add_partition", side, cuts)
+        number = next(self._partitions.numbers)
+        if side:
+            rest = [name for name in self.hosts if name not in side]
+            self._partitions.sides[number] = [list(side), rest]
+            self.note("partition", groups=self._partitions.describe_sides())
+            self._apply_partitions()
+        for pair in cuts:
+            self._add_cut(number, *pair)
+        return number
+
+    def remove_partition(self, number: int) -> None:
+        """Undo one `add_partition`. Links that another partition blocks stay blocked."""
+        self._journal_call("remove_partition", number)
+        partitions = self._partitions
+        partitions.sides.pop(number, None)
+        if partitions.cuts.pop(number, None) or not partitions.sides:
+            self.note("heal")  # in a trace, this ends all partitions, so the others are repeated
+            for sender, to in partitions.collect_cuts():
+                self.note("cut", sender=sender, to=to)
+        if partitions.sides:
+            self.note("partition", groups=partitions.describe_sides())
+        self._apply_partitions()
+
+    @property
+    def is_partitioned(self) -> bool:
+        """Whether any partition is in force, including a one-way partition."""
+        return bool(self._partitions.sides or self._partitions.cuts)
 
     def heal(self) -> None:
         """Heal all network partitions, including one-way partitions."""
         self._journal_call("heal")
-        self._partitioned, self._one_way_cuts = {}, {}
+        self._partitions.sides.clear()
+        self._partitions.cuts.clear()
         self.note("heal")
         self._apply_partitions()
 
@@ -522,10 +557,10 @@ class Simulation:
         self.links.extra_latency[host.name] = round(seconds * limits.SECOND_NS)
 
     def _apply_partitions(self) -> None:
-        pairs, hosts = self._partitioned, self.hosts
+        pairs, hosts = self._partitions.collect_separated(), self.hosts
         servers = {pair: None for pair in pairs if all(name in hosts for name in pair)}
         clients = {pair: None for pair in pairs if pair[0] not in hosts}
-        self.links.cut(servers | self._one_way_cuts)
+        self.links.cut(servers | self._partitions.collect_cuts())
         self.loop.network.cut({pair: None for pair in clients if pair[1] in hosts})
 
     # Disk faults.
@@ -536,6 +571,11 @@ class Simulation:
         self._journal_call("disk_fault", host.name, call, error)
         host.note("disk-fault", call=call, error=error)
         host.disk.fail(call, OSError(_ERRNO_BY_NAME[error], error))
+
+    def cancel_disk_fault(self, name: str, call: DiskCall) -> None:
+        """Cancel the pending `disk_fault` for this call, if there is one."""
+        self._journal_call("cancel_disk_fault", name, call)
+        self.host(name).disk.pop_failure(call)
 
     def slow_disk(self, name: str | None, seconds: float) -> None:
         """Add `seconds` of latency to each fsync on a server's disk; 0 removes it."""
@@ -550,6 +590,11 @@ class Simulation:
         self._journal_call("fill_disk", host.name, free_bytes)
         host.note("disk-filled", free=free_bytes)
         host.disk.fill(free_bytes)
+
+    def resize_disk(self, name: str, capacity: int | None) -> None:
+        """Set the capacity of a server's disk in bytes, or None for unlimited."""
+        self._journal_call("resize_disk", name, capacity)
+        self.host(name).disk.capacity = capacity
 
     def repair_disk(self, name: str | None) -> None:
         """Undo `fill_disk`, and cancel any pending `disk_fault`."""

@@ -49,7 +49,6 @@ from kvcore.raft.state import State
 from kvcore.sim.faults.nemesis import (
     DATA_LOSS,
     OPERATIONAL_FAULTS,
-    SHORT_HISTORY,
     WEIGHTS,
     Fault,
     FaultName,
@@ -58,6 +57,7 @@ from kvcore.sim.faults.nemesis import (
     schedule,
 )
 from kvcore.sim.faults.operations import BucketEntry, History
+from kvcore.sim.faults.server_faults import SHORT_HISTORY
 from kvcore.sim.faults.ttl_workload import STREAM, Leases
 from kvcore.sim.faults.workload import Workload, WorkloadConfig
 from kvcore.sim.hosts.disk import SimulatedDisk

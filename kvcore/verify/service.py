@@ -21,7 +21,7 @@ from kvcore.node.monitor.request import build_default_query
 from kvcore.node.node import Node
 from kvcore.raft.election import last_promised
 from kvcore.raft.state import State
-from kvcore.sim.faults.nemesis import STALLED_ELECTION_SECONDS
+from kvcore.sim.faults.server_faults import STALLED_ELECTION_SECONDS
 from kvcore.sim.faults.ttl_workload import EARLY_SECONDS, LATE_SECONDS, TTL_SECONDS, LeaseRead
 from kvcore.sim.hosts.host import HostState, SimulatedHost
 from kvcore.sim.simulation import Simulation

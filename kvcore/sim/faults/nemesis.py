@@ -42,8 +42,12 @@ These faults target an application process (`application.py`):
     app-partition  partitions the process from all servers
     app-reset      resets its connections
 
-Faults may overlap. An aimed fault waits from its start time for an event (`triggers.py`), such as
-a process's second request. `read_faults` parses the printed form:
+Faults may overlap, and undoing one leaves the others in force. Partitions, clock steps and edits
+add up. The largest delay or drift applies, and the least free space. A process stays down or paused
+until the last such fault ends. Stalls run one at a time, as do the faults that move stores.
+
+An aimed fault waits from its start time for an event (`triggers.py`), such as a process's second
+request. `read_faults` parses the printed form:
 
     isolate leader at 0.473 for 1.5 seed 21345
     app-pause app2 at 3.5 for 12.0 on request 2
@@ -52,27 +56,24 @@ a process's second request. `read_faults` parses the printed form:
 """
 
 import asyncio
-import json
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from itertools import permutations
 from random import Random
-from typing import Any, Literal, TypeAlias, cast, get_args
+from typing import Literal, TypeAlias, cast, get_args
 
-import nats.errors
 from msgspec.structs import replace
 
-from kvcore.limits import MIB, SECOND_NS
 from kvcore.node.node import Node
+from kvcore.sim.faults.app_faults import APP_INJECTORS, AppFaultName
+from kvcore.sim.faults.server_faults import ServerFaults
 from kvcore.sim.faults.triggers import REQUEST_TRIGGERS, Trigger, wait_for_trigger
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.sim.hosts.host import HostState
 from kvcore.sim.hosts.views import META, collect_group_names
 from kvcore.sim.runtime.application import ApplicationProcess
 from kvcore.sim.simulation import Simulation
-from kvcore.storage.base import DamagedStoreError, StorageError
 from kvcore.structs import FrozenStruct
 
 FaultName: TypeAlias = Literal[
@@ -103,9 +104,6 @@ FaultName: TypeAlias = Literal[
     "stall-disks",
     "stall-links",
     "damage-file",
-]
-AppFaultName: TypeAlias = Literal[
-    "app-kill", "app-terminate", "app-pause", "app-partition", "app-reset"
 ]
 AnyFaultName: TypeAlias = FaultName | AppFaultName
 APP_FAULTS: tuple[AppFaultName, ...] = get_args(AppFaultName)
@@ -153,23 +151,12 @@ DATA_LOSS: tuple[FaultName, ...] = ("new-disk", "cold-start", "damage-file")
 _WRONG_STORES = ("swap-stores", "reuse-store", "stray-store")
 _REMOVALS: tuple[FaultName, ...] = ("remove", "reuse-store")
 _STALLS = ("stall-disks", "stall-links")
-_STALL_SECONDS = (0.3, 2.0)
-STALLED_ELECTION_SECONDS = 60.0  # the longest that an election may take during a stall
 _LEADER_SHARE = 0.6
-_ALL_CLOCKS_SHARE = 0.3  # fraction of clock faults that affect all hosts
-_DRIFT_PPM = 50_000
-SHORT_HISTORY = 4  # revisions per key
-_LOWER_LIMITS = ({"max_msgs_per_subject": SHORT_HISTORY}, {"max_msg_size": 4})  # while edited
-_MAX_API_ATTEMPTS = 10
 _LATE_REQUEST_SECONDS = 2.0
 _RETRY_SECONDS = 0.1
 _ELECTION_SECONDS = 0.7
-_MAX_LINK_DELAY_SECONDS = 0.1
-_MAX_SYNC_DELAY_SECONDS = 0.3
 _PARTITIONS = ("isolate", "partition", "one-way-cut", "bridge", "ring")
-_GRACE_SECONDS = 30.0  # between SIGTERM and SIGKILL, as in Kubernetes
 _WARM_UP_SECONDS = 1.0  # lets an application connect and create its streams
-_DOWN_STATES = (HostState.CRASHED, HostState.POWERED_OFF)
 _CAUSES: Mapping[Trigger, tuple[FaultName, ...]] = {  # the faults that often lead to each event
     "on election": (*_STOPS_LEADER, "outage", "pause", "partition", "one-way-cut", "torn-crash"),
     "on snapshot": (*DATA_LOSS, *_REMOVALS, "edit"),
@@ -376,33 +363,29 @@ class Nemesis:
         self.group = group
         self.faults = faults
         self.injected: list[str] = []  # fault and server
-        self._config: dict[str, Any] = {}  # the bucket's original configuration
-        self._stray_disks = stray_disks or {}
+        self._servers = ServerFaults(simulation, group, stray_disks or {})
         self._moving_stores = asyncio.Lock()  # a disk can only be in one place
-        self._emptied_server = ""  # the server that lost its disk
         self._stalling = asyncio.Lock()
         self.on_inject: Callable[[str, str], None] = lambda _fault, _server: None
         self._app_targets = {
             fault: _choose_process(fault, processes) for fault in faults if fault.name in APP_FAULTS
         }
-        self._active_app_faults: list[tuple[str, ApplicationProcess]] = []
 
     async def run(self) -> None:
-        """Inject and undo all faults, leaving every server running and connected."""
+        """Inject and undo all faults. Those that the caller injected itself stay in force."""
         is_edited = any(fault.name == "edit" for fault in self.faults)
         if is_edited or any(fault.name == "cold-start" for fault in self.faults):
-            self._config = (await self._request_api(f"STREAM.INFO.{self.group}", {}))["config"]
+            await self._servers.save_bucket_config()
         await asyncio.gather(*(self._inject(fault) for fault in self.faults))
-        self.simulation.heal()
-        for name, host in self.simulation.hosts.items():
-            if host.state is HostState.PAUSED:
-                self.simulation.resume(name)
-            self._restart(name)
+        if not self.simulation.is_partitioned:
+            self.simulation.heal()  # resets any link that has lost data
+        for name in self.simulation.hosts:
+            self._servers.restart(name)  # it may have stopped by itself
         if is_edited or any(fault.name in _REMOVALS for fault in self.faults):
             await asyncio.sleep(_LATE_REQUEST_SECONDS)  # an API request may reach the leader late
             self._restart_removed()
         if is_edited:
-            await self._undo_edits()
+            await self._servers.update_bucket()
 
     def _restart_removed(self) -> None:
         """Restart the servers that were removed while running, so that they rejoin."""
@@ -438,18 +421,8 @@ class Nemesis:
 
     async def _inject_app_fault(self, fault: Fault, process: ApplicationProcess) -> None:
         self.injected.append(f"{fault.name} {process.name}")
-        if fault.name == "app-reset":
-            process.reset_connections()
-        elif fault.name in ("app-kill", "app-terminate"):
-            await _stop_and_restart(fault, process)
-        else:
-            is_pause = fault.name == "app-pause"
-            (process.pause if is_pause else process.partition)()
-            self._active_app_faults.append((fault.name, process))
-            await asyncio.sleep(fault.duration)
-            self._active_app_faults.remove((fault.name, process))
-            if (fault.name, process) not in self._active_app_faults:
-                (process.resume if is_pause else process.heal)()
+        inject = APP_INJECTORS[cast("AppFaultName", fault.name)]
+        await inject(self.simulation.active_faults, process, fault.duration)
 
     def _choose_group(self, rng: Random) -> str:
         groups = collect_group_names(self.simulation.hosts.values()).values()
@@ -467,127 +440,12 @@ class Nemesis:
         leader = self.simulation.leader(group) if name == "step-down" else ""
         self.on_inject(name, leader or target)
         self.injected.append(f"{name} {target}")
-        if name in DATA_LOSS:
-            self._emptied_server = target
-        if name == "cold-start":
-            await self._cold_start(target, fault.duration)
-        elif name in _WRONG_STORES:
-            await self._mount_wrong_store(name, target, fault.duration, rng)
-        elif name in _STALLS:
-            await self._stall(name, fault.duration, rng)
+        if name == "step-down":  # acts on a group, and has nothing to undo
+            with suppress(ValueError):  # there is no leader
+                self.simulation.step_down(group)
+            await asyncio.sleep(fault.duration)
         else:
-            if name == "step-down":
-                with suppress(ValueError):  # there is no leader
-                    self.simulation.step_down(group)
-            await self._start_and_undo(name, target, fault.duration, rng)
-
-    async def _start_and_undo(
-        self, name: FaultName, target: str, seconds: float, rng: Random
-    ) -> None:
-        self._start_fault(name, target, rng)
-        if name == "remove":
-            await self._request_api("SERVER.REMOVE", {"peer": target})
-        elif name == "edit":
-            await self._edit_bucket(rng)
-        await asyncio.sleep(seconds)
-        if name == "edit":
-            await self._undo_edits()
-        else:
-            self._undo_fault(name, target)
-
-    async def _cold_start(self, target: str, seconds: float) -> None:
-        for name in self.simulation.hosts:
-            self._crash(name)
-        self.simulation.replace_disk(target)
-        self._restart(target)
-        # Applications commonly create their bucket if it is missing.
-        await self._request_api(f"STREAM.CREATE.{self.group}", {**self._config, "num_replicas": 1})
-        await asyncio.sleep(seconds)
-        for name in self.simulation.hosts:
-            self._restart(name)
-
-    async def _mount_wrong_store(
-        self, name: FaultName, target: str, seconds: float, rng: Random
-    ) -> None:
-        other = rng.choice([server for server in self.simulation.hosts if server != target])
-        sources: dict[str, str | SimulatedDisk] = {target: other, other: target}
-        if name == "stray-store":
-            sources = {target: self._stray_disks[target]}
-        elif not all(map(self._has_claimed_store, sources)):
-            # The other server would join with the empty store, and later get its old one back.
-            # That is a rollback of its own store, which is outside the fault model.
-            sources = {server: server for server in sources}
-        elif name == "reuse-store":
-            self._crash(target)
-            await self._request_api("SERVER.REMOVE", {"peer": target})
-        self._remount(sources)
-        await asyncio.sleep(seconds)
-        self._remount({server: server for server in sources})
-
-    def _has_claimed_store(self, name: str) -> bool:
-        node = self.simulation.host(name).node
-        return name != self._emptied_server or (
-            isinstance(node, Node) and bool(node.routes.me.cluster_id)
-        )
-
-    def _remount(self, sources: Mapping[str, str | SimulatedDisk]) -> None:
-        for name, source in sources.items():
-            self._crash(name)
-            self.simulation.repair_disk(name)  # a disk fault is undone by host, so it must not move
-            self.simulation.mount_disk(name, source)
-        for name in sources:
-            self._restart(name)
-
-    async def _stall(self, name: FaultName, seconds: float, rng: Random) -> None:
-        simulation, delay = self.simulation, rng.uniform(*_STALL_SECONDS)
-        set_delay = simulation.slow_disk if name == "stall-disks" else simulation.slow_links
-        for server in simulation.hosts:
-            set_delay(server, delay)
-        if leader := simulation.leader(self.group):
-            self._crash(leader)
-            self._restart(leader)
-        await self._wait_for_leader()
-        await asyncio.sleep(seconds + 2 * delay)
-        for server in simulation.hosts:
-            set_delay(server, 0)
-        await asyncio.sleep(delay)  # for the fsyncs and messages that are under way
-        await self._wait_for_leader()  # an election that began in the stall keeps its long timeout
-
-    async def _wait_for_leader(self) -> None:
-        # Outlast the limit for an election, or the end of a stall would hide a livelock.
-        for _ in range(round(1.5 * STALLED_ELECTION_SECONDS / _RETRY_SECONDS)):
-            if self.simulation.leader(self.group):
-                return
-            await asyncio.sleep(_RETRY_SECONDS)
-
-    async def _edit_bucket(self, rng: Random) -> None:
-        """Lower one of the bucket's limits, and possibly add a replica."""
-        config = dict(self._config)
-        config.update(rng.choice(_LOWER_LIMITS))
-        if rng.random() < 0.5:
-            config["num_replicas"] = min(config["num_replicas"] + 1, len(self.simulation.hosts))
-        await self._request_api(f"STREAM.UPDATE.{self.group}", config)
-
-    async def _undo_edits(self) -> None:
-        await self._request_api(f"STREAM.UPDATE.{self.group}", self._config)
-
-    async def _request_api(self, api: str, body: Mapping[str, Any]) -> dict[str, Any]:
-        """Send a JetStream API request to any server, retrying on errors; return the last reply."""
-        response: dict[str, Any] = {}
-        urls = [f"nats://{host.name}:{host.config.port}" for host in self.simulation.hosts.values()]
-        client = await self.simulation.connect(
-            servers=urls, name="operator", max_reconnect_attempts=-1, reconnect_time_wait=0.1
-        )
-        for _ in range(_MAX_API_ATTEMPTS):
-            with suppress(nats.errors.Error, TimeoutError):
-                reply = await client.request(f"$JS.API.{api}", json.dumps(body).encode(), timeout=1)
-                response = json.loads(reply.data)
-                if "error" not in response:
-                    break
-            await asyncio.sleep(_RETRY_SECONDS)
-        with suppress(ConnectionError):  # its server may have just crashed
-            await client.close()
-        return response
+            await self._servers.inject(name, target, fault.duration, rng)
 
     def _count_members(self) -> int:
         """Return the smallest meta group size reported, since some servers may miss a removal."""
@@ -605,122 +463,6 @@ class Nemesis:
             return preferred
         return rng.choice(up) if up else ""
 
-    def _start_fault(self, name: FaultName, target: str, rng: Random) -> None:
-        simulation = self.simulation
-        others = [server for server in simulation.hosts if server != target]
-        if name in ("crash", "remove"):
-            simulation.crash(target)
-        elif name in ("clock", "drift"):
-            self._change_clock(name, target, rng)
-        elif name in ("disk", "slow-disk", "full-disk", "new-disk"):
-            self._inject_disk_fault(name, target, rng)
-        elif name == "damage-file":
-            simulation.crash(target)
-            simulation.damage_file(target, rng.getrandbits(32))
-        elif name == "power-cut":
-            simulation.power_cut(target)
-        elif name == "torn-crash":
-            simulation.crash_after_effects(target, rng.randrange(10), rng.random() < 0.5)
-        elif name == "outage":
-            spared = others if rng.random() < 0.5 else []
-            for server, host in simulation.hosts.items():
-                if host.state not in _DOWN_STATES and server not in spared[1:]:
-                    simulation.power_cut(server)
-        elif name == "pause":
-            simulation.pause(target)
-        elif name in (*_PARTITIONS, "slow-links"):
-            self._inject_network_fault(name, target, rng)
-
-    def _inject_network_fault(self, name: FaultName, target: str, rng: Random) -> None:
-        others = [server for server in self.simulation.hosts if server != target]
-        if name == "isolate":
-            self.simulation.partition([target])
-        elif name == "partition":
-            self.simulation.partition([target, *rng.sample(others, rng.randrange(len(others) + 1))])
-        elif name == "one-way-cut":
-            pair = (target, rng.choice(others))
-            self.simulation.cut(*(pair if rng.random() < 0.5 else pair[::-1]))
-        elif name in ("bridge", "ring"):
-            self._partition_partially(name, [target, *rng.sample(others, len(others))])
-        elif name == "slow-links":
-            self.simulation.slow_links(target, rng.uniform(0, _MAX_LINK_DELAY_SECONDS))
-
-    def _partition_partially(self, name: FaultName, servers: Sequence[str]) -> None:
-        """Partition `servers` into a ring in list order, or into halves bridged by the first."""
-        count = len(servers)
-        for sender, receiver in permutations(range(count), 2):
-            if name == "ring":
-                is_cut = (sender - receiver) % count not in (1, count - 1)
-            else:
-                is_cut = sender != 0 != receiver and (sender - receiver) % 2 == 1
-            if is_cut:
-                self.simulation.cut(servers[sender], servers[receiver])
-
-    def _change_clock(self, name: FaultName, target: str, rng: Random) -> None:
-        if name == "drift":
-            self.simulation.drift(target, rng.randrange(-_DRIFT_PPM, _DRIFT_PPM))
-            return
-        seconds = rng.choice((1, 60, 3600)) * rng.choice((1, -1)) * rng.random()
-        for server in self.simulation.hosts if rng.random() < _ALL_CLOCKS_SHARE else (target,):
-            self.simulation.set_clock(server, seconds)
-
-    def _inject_disk_fault(self, name: FaultName, target: str, rng: Random) -> None:
-        if name == "disk":
-            call: Literal["write", "sync"] = "write" if rng.random() < 0.5 else "sync"
-            self.simulation.disk_fault(target, call, "EIO" if rng.random() < 0.5 else "ENOSPC")
-        elif name == "slow-disk":
-            self.simulation.slow_disk(target, rng.uniform(0, _MAX_SYNC_DELAY_SECONDS))
-        elif name == "full-disk":
-            self.simulation.fill_disk(target, rng.choice([0, 300, 20_000, MIB]))
-        else:
-            self.simulation.crash(target)
-            self.simulation.replace_disk(target)
-
-    def _undo_fault(self, name: FaultName, target: str) -> None:
-        if name in _PARTITIONS:
-            self.simulation.heal()
-        elif name == "slow-links":
-            self.simulation.slow_links(target, 0)
-        elif name == "slow-disk":
-            self.simulation.slow_disk(target, 0)
-        elif name == "clock":
-            for server, host in self.simulation.hosts.items():
-                if host.clock.date_ahead:
-                    self.simulation.set_clock(server, -host.clock.date_ahead / SECOND_NS)
-        elif name == "drift":
-            self.simulation.drift(target, 0)
-        elif name == "pause":
-            if self.simulation.host(target).state is HostState.PAUSED:
-                self.simulation.resume(target)
-        elif name == "outage":
-            for server in self.simulation.hosts:
-                self._restart(server)
-        else:
-            if name in ("disk", "full-disk"):
-                self.simulation.repair_disk(target)
-            elif name == "torn-crash":
-                self._crash(target)  # in case it had too few effects
-            self._restart(target)
-
-    def _crash(self, name: str) -> None:
-        if self.simulation.host(name).state not in _DOWN_STATES:
-            self.simulation.crash(name)
-
-    def _restart(self, name: str) -> None:
-        host = self.simulation.host(name)
-        if host.state not in _DOWN_STATES:
-            return
-        try:
-            self.simulation.restart(name)
-        except StorageError as error:
-            is_disk_fault = isinstance(error.__cause__, OSError)  # restarted when that is undone
-            is_damaged = isinstance(error, DamagedStoreError) and name == self._emptied_server
-            if host.has_own_disk and is_damaged:
-                self.simulation.replace_disk(name)  # as the server advises
-                self._restart(name)
-            elif host.has_own_disk and not is_disk_fault:
-                raise
-
 
 def _choose_process(fault: Fault, processes: Sequence[ApplicationProcess]) -> ApplicationProcess:
     candidates = [process for process in processes if fault.process in ("", process.name)]
@@ -728,21 +470,3 @@ def _choose_process(fault: Fault, processes: Sequence[ApplicationProcess]) -> Ap
         names = ", ".join(process.name for process in processes) or "none"
         raise ValueError(f"'{fault}' has no application process to target; this run has {names}.")
     return candidates[fault.seed % len(candidates)]
-
-
-async def _stop_and_restart(fault: Fault, process: ApplicationProcess) -> None:
-    starts = process.starts
-
-    def is_running() -> bool:
-        return process.status != "stopped" and process.starts == starts
-
-    if not is_running():
-        return  # a process that has finished its work must not run again
-    (process.kill if fault.name == "app-kill" else process.terminate)()
-    await asyncio.sleep(fault.duration)
-    waited = fault.duration
-    while is_running() and waited < _GRACE_SECONDS:
-        await asyncio.sleep(_RETRY_SECONDS)
-        waited += _RETRY_SECONDS
-    if process.starts == starts:
-        process.restart()

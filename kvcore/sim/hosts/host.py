@@ -65,6 +65,7 @@ class SimulatedHost:
         self.config = config
         self.state = HostState.CRASHED
         self.sync_policy: SyncPolicy = sync
+        self.needs_manual_restart = False  # a test stopped it, so the nemesis leaves it down
         self.starts = 0
         self.syncs = 0
         self.extra_sync_latency: Nanos = 0  # added to each fsync
@@ -116,6 +117,7 @@ class SimulatedHost:
         for transport in self._silent_connections:
             transport.power_on()
         self._silent_connections.clear()
+        self.needs_manual_restart = False
         self.starts += 1
         self.note("start")
         try:

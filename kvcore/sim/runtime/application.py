@@ -61,6 +61,11 @@ class ApplicationProcess:
         return "paused" if self._current.is_paused else "up"
 
     @property
+    def is_partitioned(self) -> bool:
+        """Whether `partition` is in force."""
+        return self.name in self._loop.network.isolated_processes
+
+    @property
     def uptimes(self) -> list[float]:
         """The seconds that the process has run after each start."""
         current = [self._loop.time() - self._started_at] if self._current else []
@@ -127,7 +132,7 @@ class ApplicationProcess:
 
     def _set_isolated(self, *, is_isolated: bool) -> None:
         network = self._loop.network
-        if is_isolated != (self.name in network.isolated_processes):
+        if is_isolated != self.is_partitioned:
             self._record("fault", self.name, "partitioned" if is_isolated else "partition healed")
             network.isolated_processes ^= {self.name}
             self._loop.run_unowned(network.cut, network.partitioned)

@@ -12,25 +12,25 @@ class SimulatedClock:
     def __init__(self, loop: VirtualLoop) -> None:
         self.date_ahead: Nanos = 0
         self._loop = loop
-        self._ppm = 0
+        self.ppm = 0
         self._loop_origin = self._clock_origin = loop.now  # as of the last rate change
 
     @property
     def now(self) -> Nanos:
         """This host's monotonic time, including drift, in nanoseconds since the Unix epoch."""
         elapsed = self._loop.now - self._loop_origin
-        return self._clock_origin + elapsed + elapsed * self._ppm // _MILLION
+        return self._clock_origin + elapsed + elapsed * self.ppm // _MILLION
 
     def drift(self, ppm: int) -> None:
         """Make the clock gain `ppm` microseconds per second, or lose them if negative."""
-        self._loop_origin, self._clock_origin, self._ppm = self._loop.now, self.now, ppm
+        self._loop_origin, self._clock_origin, self.ppm = self._loop.now, self.now, ppm
 
     def to_loop_time(self, time: Nanos) -> Nanos:
         """Return the simulation time at which this clock will read `time`."""
-        if not self._ppm:
+        if not self.ppm:
             return time - self._clock_origin + self._loop_origin
         return self._loop_origin + -(
-            -(time - self._clock_origin) * _MILLION // (_MILLION + self._ppm)
+            -(time - self._clock_origin) * _MILLION // (_MILLION + self.ppm)
         )
 
 
