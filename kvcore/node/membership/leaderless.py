@@ -18,7 +18,8 @@ A stream info request waits for half a second and is forwarded if a leader has a
 server with a replica replies from local state without naming a leader, as nats-server does.
 
 A request gets no reply if its server has not yet detected a partition, or if the leader steps down
-while the request is in flight. One that races with the stream's deletion can get two.
+while the request is in flight. It can get two if it races with the stream's deletion, or if it is
+an info request to an unassigned leader that only the meta leader can't reach.
 """
 
 from collections import deque
