@@ -191,10 +191,12 @@ class LocalClusterView:
                 for follower in raft.followers
             ]
         else:
+            # A learner never campaigns, so it keeps the name of a leader that has gone silent.
+            is_current = self.own in voters and group.has_live_leader and not raft.is_recovering
             followers = [
                 Follower(
                     name,
-                    is_current=name == self.own and bool(group.leader),
+                    is_current=name == self.own and is_current,
                     active=0,
                     is_offline=self._is_offline(name),
                 )
