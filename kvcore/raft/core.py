@@ -346,7 +346,7 @@ class Raft:
         if deadline is None or now < deadline:
             return
         if member.state.role is Role.LEADER:
-            if self._check_quorum():
+            if self.check_quorum():
                 replication.broadcast_heartbeat(member)
                 snapshot.retry_chunks(member)
         elif now >= member.election_deadline() and member.state.can_campaign:
@@ -354,7 +354,7 @@ class Raft:
         elif member.state.role is not Role.FOLLOWER:
             election.resend_vote_requests(member)
 
-    def _check_quorum(self) -> bool:
+    def check_quorum(self) -> bool:
         """Step down if a majority was silent for an election timeout; return True if leading."""
         member, state = self._member, self._member.state
         assert state.role is Role.LEADER, "only a leader checks its quorum"
@@ -373,7 +373,7 @@ class Raft:
         """
         member = self._member
         member.now = now
-        if not self._check_quorum():
+        if not self.check_quorum():
             return None
         heartbeat_and_followers = heartbeats.prepare_heartbeat(member)
         snapshot.retry_chunks(member)

@@ -30,7 +30,7 @@ class Redelivery:
         return max(wait, CONSUMER_TIMER_MIN_NS)
 
     def start_timer(self, seq: int, redeliveries: int, now: Nanos) -> None:
-        """Start or restart a message's ack timer, after a delivery or a +WPI."""
+        """Start or restart a message's ack timer, after a delivery or `in_progress` (+WPI)."""
         self.queue.pop(seq, None)
         self._set_deadline(seq, now + self.get_ack_wait(redeliveries))
 

@@ -95,12 +95,11 @@ class Messages:
     def append(self, subject: str, header: bytes | None, payload: bytes, time: Nanos) -> int:
         """Store a message under the next sequence number and return that number."""
         seq = self.last_seq + 1
-        record = encode_message(
-            subject.encode("utf-8", "surrogateescape"), header or b"", payload, time
-        )
+        raw_subject = subject.encode("utf-8", "surrogateescape")
+        record = encode_message(raw_subject, header or b"", payload, time)
         self._records.put(keys.message(self._gid, seq), record)
+        self._add_to_index(seq, subject)  # also advances last_seq
         self.last_time = time
-        self._add_to_index(seq, subject)
         self.bytes += message_bytes(record, in_file=self._in_file)
         return seq
 
@@ -236,7 +235,7 @@ class Messages:
 
     def last_for(self, subject: str) -> int:
         """Return the last sequence of a literal subject, or 0 if it has no messages."""
-        subject_seqs = self._get_sequences(subject)
+        subject_seqs = self._sequences_of.get(subject)
         return subject_seqs[-1] if subject_seqs else 0
 
     def last_until(self, subject: str, seq: int) -> int:

@@ -49,22 +49,23 @@ def check_limits(
 
 def enforce(config: StreamConfig, messages: Messages, subject: str) -> list[int]:
     """Enforce the limits after a write to `subject`, and return the removed sequences."""
-    removed = _enforce_history(config.max_msgs_per_subject, messages, subject)
+    removed = enforce_history(config.max_msgs_per_subject, messages, subject)
     if config.discard == "old":
-        removed += _enforce_totals(config, messages)
+        removed += enforce_totals(config, messages)
     return removed
 
 
 def enforce_all(config: StreamConfig, messages: Messages) -> list[int]:
     """Enforce the limits on all subjects after an update, and return the removed sequences."""
-    removed = _enforce_totals(config, messages) if config.discard == "old" else []
+    removed = enforce_totals(config, messages) if config.discard == "old" else []
     if config.max_msgs_per_subject > 0:
         for subject in messages.matching(()):
-            removed += _enforce_history(config.max_msgs_per_subject, messages, subject)
+            removed += enforce_history(config.max_msgs_per_subject, messages, subject)
     return removed
 
 
-def _enforce_history(depth: int, messages: Messages, subject: str) -> list[int]:
+def enforce_history(depth: int, messages: Messages, subject: str) -> list[int]:
+    """Remove a subject's oldest messages beyond `depth`, and return their sequences."""
     removed: list[int] = []
     while 0 < depth < messages.count_for(subject):
         seq = messages.first_for(subject)
@@ -73,7 +74,8 @@ def _enforce_history(depth: int, messages: Messages, subject: str) -> list[int]:
     return removed
 
 
-def _enforce_totals(config: StreamConfig, messages: Messages) -> list[int]:
+def enforce_totals(config: StreamConfig, messages: Messages) -> list[int]:
+    """Remove the stream's oldest messages until it fits its limits; return their sequences."""
     removed: list[int] = []
     while (0 < config.max_msgs < len(messages)) or (0 < config.max_bytes < messages.bytes):
         seq = messages.first_seq
