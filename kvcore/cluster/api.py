@@ -44,8 +44,6 @@ class Cluster(BaseCluster):
         >>> kv = await js.create_key_value(bucket="flags", replicas=3, direct=True)
     """
 
-    opened_count = 0  # grows with `open` and `sim`, so `outcome` detects a restarted experiment
-
     @staticmethod
     def open(servers: int = 1, seed: int = 1, *, stall_seconds: float | None = None) -> BaseCluster:
         """Open a cluster on the backend selected by KVCORE_BACKEND, by default the simulator.
@@ -58,7 +56,6 @@ class Cluster(BaseCluster):
         Example:
             >>> cluster = Cluster.open(servers=3, seed=1)
         """
-        Cluster.opened_count += 1
         backend = get_backend_name()
         if backend == "sim":
             options = {} if stall_seconds is None else {"stall_seconds": stall_seconds}
@@ -109,7 +106,6 @@ class Cluster(BaseCluster):
         Example:
             >>> cluster = Cluster.sim(servers=3, seed=7, election_timeout=(0.15, 0.3))
         """
-        Cluster.opened_count += 1
         return SimulatedCluster.current(servers, seed, **options)
 
     @staticmethod

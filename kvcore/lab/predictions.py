@@ -1,39 +1,27 @@
-"""Ask the learner to predict an experiment's result, then compare it with the outcome.
+"""Ask the learner to predict an experiment's result, then show what was measured.
 
 `predict` stores the answer, and `outcome` prints it next to the measured result. Cells never block
 on an answer; a skipped question shows "no prediction".
 
-A cell passes raw measurements to `outcome`, so that its code does not reveal the answer. `OUTCOMES`
-in the lesson's `experiments.py` maps each prediction ID to an `ExpectedOutcome`, which converts the
-measurements to an option and names the option that the lesson explains. If a run has a different
-result (another seed, or cells run out of order), `outcome` prints a note.
+`outcome` never maps the values to an option, because learners edit the cells that measure them.
 """
 
-from collections.abc import Callable
+import inspect
+from textwrap import indent
 from typing import Any
 
-from kvcore.cluster import Cluster
+from nats.js.kv import KeyValue
+
 from kvcore.lab import progress_file
-from kvcore.lab.checks.exercise_modules import import_experiments
 from kvcore.lab.checks.feedback import print_message
-from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import has_widgets
 
 NO_PREDICTION = "no prediction"
-UNEXPLAINED = "  the text   explains another outcome: {}. Does this cell use the lesson's seed,"
-UNEXPLAINED_END = "             and did the setup and this section's cells run once each, in order?"
-
-
-class ExpectedOutcome(FrozenStruct):
-    """The option that a lesson's text explains; `reads` turns measured values into an option."""
-
-    text: str
-    reads: Callable[..., object] = str
-
+MEASURED_LABEL = "  measured   "
+_BRIEF_CHARACTERS = 70
 
 _options_by_id: dict[str, tuple[str, ...]] = {}
 _widgets_by_id: dict[str, Any] = {}
-_first_results: dict[str, tuple[int, str]] = {}  # (Cluster.opened_count, result), by ID
 
 
 def predict(
@@ -69,45 +57,42 @@ def predict(
         _show_question(prediction_id, question, choices)
 
 
-def outcome(prediction_id: str, *measured: object) -> None:
-    """Print your prediction next to the measured result.
+def outcome(prediction_id: str, *unnamed: object, **named: object) -> None:
+    """Print your prediction next to the values that this run measured, one per line.
 
-    The lesson converts `measured` to one of the options; for your own questions, pass the option
-    itself. Rerunning a cell on the same cluster often changes the result, so the prediction is
-    always compared with the first run.
+    Underscores in names become spaces. An exception is shown as its class, and a bucket's entry as
+    its value. Values without a name are abbreviated.
+
+    Raises:
+        TypeError: There is no value, or one of them was not awaited.
 
     Example:
-        >>> outcome("demo", "yes")
+        >>> outcome("demo", value_survives=True)
     """
-    expected = outcomes(prediction_id[:2]).get(prediction_id)
-    latest = str(expected.reads(*measured) if expected else measured[0])
-    opened, happened = _first_results.get(prediction_id, (-1, ""))
-    if opened != Cluster.opened_count:
-        happened = latest
-        _first_results[prediction_id] = (Cluster.opened_count, latest)
-    predicted = progress_file.prediction(prediction_id) or NO_PREDICTION
-    ending = (
-        ""
-        if predicted == NO_PREDICTION
-        else "as predicted"
-        if predicted == happened
-        else "not as predicted"
-    )
-    print_message(f"  predicted  {predicted}")
-    print_message(f"  happened   {happened}{ending and f'  ({ending})'}")
-    if latest != happened:
-        print_message(
-            f"  this time  {latest}. The cell's first run changed the cluster; to start over,"
-        )
-        print_message("             run the cell that opens it.")
-    if expected and happened != expected.text:
-        print_message(UNEXPLAINED.format(expected.text))
-        print_message(UNEXPLAINED_END)
+    values = [*unnamed, *named.values()]
+    if not values:
+        raise TypeError(f"pass what you measured, as in outcome({prediction_id!r}, revision=3)")
+    if coroutines := [value for value in values if inspect.iscoroutine(value)]:
+        for coroutine in coroutines:
+            coroutine.close()  # or Python would warn about it in a later cell
+        raise TypeError(f"{coroutines[0].__name__}() has not run. Put `await` before it.")
+    lines = [_abbreviate(_format_value(value)) for value in unnamed]
+    lines += [f"{name.replace('_', ' ')}: {_format_value(value)}" for name, value in named.items()]
+    print_message(f"  predicted  {progress_file.prediction(prediction_id) or NO_PREDICTION}")
+    print_message(MEASURED_LABEL + indent("\n".join(lines), " " * len(MEASURED_LABEL)).lstrip())
 
 
-def outcomes(lesson: str) -> dict[str, ExpectedOutcome]:
-    """Return the expected outcomes of a lesson such as "06", by prediction ID."""
-    return getattr(import_experiments(lesson), "OUTCOMES", {})
+def _format_value(value: object) -> str:
+    if isinstance(value, KeyValue.Entry):
+        return repr(value.value)
+    if isinstance(value, BaseException) or str(value) == object.__repr__(value):
+        return type(value).__name__
+    return str(value) or repr(value)
+
+
+def _abbreviate(text: str) -> str:
+    line = " ".join(text.splitlines())
+    return line if len(line) <= _BRIEF_CHARACTERS else f"{line[: _BRIEF_CHARACTERS - 1]}…"
 
 
 def _show_question(prediction_id: str, question: str, options: tuple[str, ...]) -> None:

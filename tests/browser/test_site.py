@@ -131,7 +131,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     lab = open_lesson(page, address)
     lab.run_all()
     assert lab.errors() == []
-    assert "happened   hello" in lab.text()
+    assert "get returns: b'hello'" in lab.text()
 
     lab.run("cluster = Cluster.sim(servers=3, seed=3)\nplayer(cluster)")
     shown = page.locator(".kv-player").nth(1)
@@ -236,7 +236,7 @@ def test_a_lesson_runs_in_firefox(site):
         check=False,
         timeout=HANG_S,
     )
-    assert "happened   hello" in done.stdout, done.stderr
+    assert "get returns: b'hello'" in done.stdout, done.stderr
 
 
 def test_build_refuses_to_delete_another_folder(tmp_path):

@@ -1,12 +1,12 @@
+import asyncio
 from importlib import import_module
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from nats.js.kv import KeyValue
 
-from kvcore.cluster import Cluster
 from kvcore.lab import outcome, predict, predictions, progress_file
-from kvcore.lab.predictions import ExpectedOutcome
 
 OPTIONS = ["2", "3", "4"]
 
@@ -16,13 +16,7 @@ def reset_predictions(monkeypatch):
     monkeypatch.setenv("KVCOURSE_PROGRESS", "off")
     monkeypatch.setattr(progress_file, "_memory", {})
     monkeypatch.setattr(predictions, "_options_by_id", {})
-    monkeypatch.setattr(predictions, "_first_results", {})
     monkeypatch.setattr(predictions, "_widgets_by_id", {})
-    monkeypatch.setattr(
-        predictions,
-        "outcomes",
-        lambda _lesson: {"02b": ExpectedOutcome("3", len)},
-    )
 
 
 def test_unanswered_question_has_no_prediction(capsys):
@@ -32,46 +26,55 @@ def test_unanswered_question_has_no_prediction(capsys):
         "  2  ·  3  ·  4",
         '  the same in Python: predict("02b", answer="2")',
     ]
-    outcome("02b", [7, 8, 9])
-    assert capsys.readouterr().out == "  predicted  no prediction\n  happened   3\n"
+    outcome("02b", revision=3)
+    assert capsys.readouterr().out == "  predicted  no prediction\n  measured   revision: 3\n"
 
 
-def test_prediction_is_compared_with_outcome(capsys):
+def test_prediction_is_printed_beside_named_values_and_not_scored(capsys):
     predict("02b", "Which revision?", OPTIONS)
     predict("02b", answer="2")
     predict("02b", "Which revision?", OPTIONS)
     capsys.readouterr()
-    outcome("02b", [7, 8, 9])
+    outcome("02b", last_revision=3, value=b"on")
     assert capsys.readouterr().out.splitlines() == [
         "  predicted  2",
-        "  happened   3  (not as predicted)",
+        "  measured   last revision: 3",
+        "             value: b'on'",
     ]
-
-
-def test_correct_prediction_is_reported_but_not_scored(capsys):
-    predict("02b", "Which revision?", OPTIONS, answer="3")
-    capsys.readouterr()
-    outcome("02b", [7, 8, 9])
-    assert "3  (as predicted)" in capsys.readouterr().out
     assert progress_file.all_exercises() == {}
 
 
-def test_a_cell_that_runs_twice_in_one_cluster_keeps_its_first_comparison(capsys, monkeypatch):
-    predict("02b", "Which revision?", OPTIONS, answer="3")
-    outcome("02b", [7, 8, 9])
+def test_second_run_reports_only_its_own_values(capsys):
+    outcome("02b", revision=3)
     capsys.readouterr()
-    outcome("02b", [7])
-    said = capsys.readouterr().out
-    assert "3  (as predicted)" in said
-    assert "this time  1." in said
-    monkeypatch.setattr(Cluster, "opened_count", Cluster.opened_count + 1)
-    outcome("02b", [7, 8])
-    assert "2  (not as predicted)" in capsys.readouterr().out
+    outcome("02b", revision=4)
+    assert capsys.readouterr().out.splitlines()[1:] == ["  measured   revision: 4"]
 
 
-def test_reports_unexpected_outcome(capsys):
-    outcome("02b", [7])
-    assert "explains another outcome: 3." in capsys.readouterr().out
+@pytest.mark.parametrize(
+    ("value", "printed"),
+    [
+        ("acked", "acked"),
+        ("", "''"),
+        (None, "None"),
+        (TimeoutError("nats: timeout"), "TimeoutError"),
+        (KeyValue.Entry("prices", "tea", b"10", 1, None, None, None), "b'10'"),
+        (object(), "object"),
+        ("two\nlines", "two lines"),
+        ("x" * 500, "x" * 69 + "…"),
+    ],
+)
+def test_positional_value_is_printed_briefly(capsys, value, printed):
+    """The notebooks of release 0.1.0 pass such values."""
+    outcome("02b", value)
+    assert capsys.readouterr().out.splitlines()[1:] == [f"  measured   {printed}"]
+
+
+def test_rejects_missing_value_and_missing_await():
+    with pytest.raises(TypeError, match="pass what you measured"):
+        outcome("02b")
+    with pytest.raises(TypeError, match=r"sleep\(\) has not run. Put `await`"):
+        outcome("02b", revision=asyncio.sleep(0))
 
 
 def test_rejects_invalid_or_premature_answer():

@@ -15,6 +15,7 @@ from kvcore.lessons import find_lesson, notebooks, number
 from kvcourse.exercises.lesson18_real_nats.comparison import EXPECTATIONS
 from tests.lessons.test_structure import read
 from tests.support import watch_marker
+from tests.support.measurements import read_measurements
 from tests.support.notebook import run, text
 from tests.support.require import require
 from tests.support.sections import split_sections
@@ -67,10 +68,9 @@ def test_lesson_gives_the_same_outputs_on_nats_servers(lesson, monkeypatch):
     after = run_on_nats(read(find_lesson(lesson)))
     assert_outputs_match(lesson, after)
     if lesson == "03":  # the number of lost updates varies, but every put is stored
-        (race,) = [text(cell) for cell in after.cells if cell.id == "eight"]
-        assert (
-            50 <= int(re.match(r"400 puts were stored, and the counter is (\d+)", race)[1]) <= 400
-        )
+        race = dict(read_measurements(after))["03.put"]
+        assert race["puts stored"] == "400"
+        assert 50 <= int(race["counter"]) < 400
 
 
 @pytest.mark.nats

@@ -1,11 +1,13 @@
 """Predictions are visible and their answers are folded, as course/README.md describes."""
 
+import ast
 import re
 
 import nbformat
 import pytest
 
 from kvcore.lessons import lessons
+from tests.support.measurements import read_measurements
 
 pytestmark = pytest.mark.parametrize("path", lessons(), ids=lambda path: path.stem)
 
@@ -32,14 +34,27 @@ def test_no_cell_hides_its_source(path):
     assert [cell.id for cell in cells if "jupyter" in cell.metadata] == []
 
 
-def test_folded_explanation_follows_every_outcome(path):
+def test_folded_explanation_follows_every_outcome_and_begins_with_an_option(path):
     cells = nbformat.read(path, as_version=4).cells
-    outcomes = find_calls(cells, "outcome")
+    questions, outcomes = find_calls(cells, "predict"), find_calls(cells, "outcome")
     assert outcomes
-    assert outcomes.keys() == find_calls(cells, "predict").keys()
+    assert outcomes.keys() == questions.keys()
     for prediction_id, index in outcomes.items():
         text = next(cell.source for cell in cells[index:] if cell.cell_type == "markdown")
-        assert FOLD.match(text), prediction_id
+        fold = FOLD.match(text)
+        assert fold, prediction_id
+        call = ast.parse(cells[questions[prediction_id]].source, mode="eval").body
+        answers = tuple(f"**Answer: {option}.** " for option in ast.literal_eval(call.args[2]))
+        assert fold[1].startswith(answers), prediction_id
+
+
+def test_every_outcome_has_stored_values_with_names(path):
+    notebook = nbformat.read(path, as_version=4)
+    measurements = dict(read_measurements(notebook))
+    assert measurements.keys() == find_calls(notebook.cells, "outcome").keys()
+    for prediction_id, values in measurements.items():
+        assert values, prediction_id
+        assert all(values.values()), prediction_id
 
 
 def test_folds_are_well_formed_and_hide_no_heading(path):

@@ -4,34 +4,30 @@ No `outcome` call may report a result that the text does not explain. Every clus
 replaced, unless its line has a comment that contains the word "seed".
 """
 
-import ast
 import re
 
 import nbformat
 import pytest
 
-from kvcore.lab.predictions import UNEXPLAINED, outcomes
-from kvcore.lessons import number
-from tests.lessons.test_structure import NOTEBOOKS, cells
+from kvcore.lessons import find_lesson
+from tests.lessons.test_structure import read
+from tests.support.measurements import find_changed_results
 from tests.support.notebook import run
 from tests.support.require import require_for
 from tests.support.seeds import sample_notebooks
 
-each_lesson = pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda p: p.stem)
 SEED = re.compile(r"(Cluster\.\w+\([^#\n]*\bseed=)\d+(?!.*#.*\bseed\b)")
 
 
-def problems(notebook):
-    """Return the errors and unexplained outcomes, with their cell IDs."""
-    unexplained = UNEXPLAINED.partition(":")[0]
-    found = []
-    for cell in notebook.cells:
-        for output in cell.get("outputs", []):
-            if output.output_type == "error":
-                found.append(f"{cell.id}: {output.ename}: {output.evalue}")
-            elif unexplained in output.get("text", ""):
-                found.append(f"{cell.id}: {output.text}")
-    return found
+def find_problems(path, ran):
+    """Return the errors of a lesson's run, and the results that differ from the stored ones."""
+    errors = [
+        f"{cell.id}: {output.ename}: {output.evalue}"
+        for cell in ran.cells
+        for output in cell.get("outputs", [])
+        if output.output_type == "error"
+    ]
+    return errors + find_changed_results(read(path), ran)
 
 
 def read_with_seed(path, seed):
@@ -53,28 +49,30 @@ def test_the_text_holds_with_another_seed_and_every_cell_run_twice(path):
         if cell.cell_type == "code":
             twice.append(nbformat.v4.new_code_cell(cell.source, id=f"{cell.id}-again"))
     notebook.cells = twice
-    assert problems(run(notebook)) == []
+    assert find_problems(path, run(notebook)) == []
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("path", sample_notebooks(serial_if_real=True))
 @pytest.mark.parametrize("seed", [3, 4, 5])
 def test_the_text_holds_with_more_seeds(path, seed):
-    assert problems(run(read_with_seed(path, seed))) == []
+    assert find_problems(path, run(read_with_seed(path, seed))) == []
 
 
-@each_lesson
-def test_expected_outcome_is_a_prediction_option(path):
-    asked, measured = {}, set()
-    for cell in cells(path, "code"):
-        for call in ast.walk(ast.parse(cell.source)):
-            if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name):
-                continue
-            if call.func.id == "predict":
-                asked[call.args[0].value] = [each.value for each in call.args[2].elts]
-            elif call.func.id == "outcome":
-                measured.add(call.args[0].value)
-    explained = outcomes(number(path))
-    assert set(asked) == measured == set(explained)
-    for each, option in explained.items():
-        assert option.text in asked[each], each
+@pytest.mark.parametrize(
+    ("pattern", "replacement", "changed"),
+    [
+        (r"counter: \d\d", "counter: 199", []),
+        (r"counter: \d\d", "counter: 200", ["03.put"]),
+        (r"counter: 6\b", "counter: 7", ["03.second"]),
+        ("stored: True", "stored: False", ["03.other"]),
+        (".*stored: True", "", ["03.other"]),
+    ],
+)
+def test_detects_changed_result(pattern, replacement, changed):
+    path = find_lesson("03")
+    ran = read(path)
+    for cell in ran.cells:
+        for output in cell.get("outputs", []):
+            output.text = re.sub(pattern, replacement, output.get("text", ""))
+    assert [problem.partition(":")[0] for problem in find_problems(path, ran)] == changed

@@ -6,7 +6,7 @@ import re
 import pytest
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook
 
-from tests.lessons.test_reruns import problems
+from tests.lessons.test_reruns import find_problems
 from tests.lessons.test_structure import each_notebook, read, tags
 from tests.support.notebook import run
 from tests.support.require import require_for
@@ -112,4 +112,4 @@ def test_each_section_runs_after_setup_alone(path):
         for number, cells in enumerate(reversed(runs))
         for cell in [new_code_cell(RESET, id="reset"), *setup, *cells]
     ]
-    assert problems(run(notebook)) == []
+    assert find_problems(path, run(notebook)) == []

@@ -29,11 +29,6 @@ def import_exercise(exercise_id: str) -> ModuleType:
     return module
 
 
-def import_experiments(lesson: str) -> ModuleType | None:
-    """Import the `experiments.py` of a lesson such as "06", or return None if it has none."""
-    return _import_matching(lesson, "experiments.py") if re.fullmatch(_LESSON_ID, lesson) else None
-
-
 def list_exercise_ids() -> list[str]:
     """Return the IDs of all exercises in course order, without importing them."""
     return sorted(

@@ -1,8 +1,6 @@
-"""Two deliberately buggy stores, and the expected prediction outcomes for build 1."""
+"""Two deliberately buggy stores for build 1."""
 
 import time
-
-from kvcore.lab.predictions import ExpectedOutcome
 
 
 class NaiveStore:
@@ -32,18 +30,3 @@ class ClockStore(NaiveStore):
         revision = time.time_ns()
         self._last[key] = revision, value
         return revision
-
-
-def _compare_revisions(before: int, after: int) -> str:
-    return "the same" if before == after else "different"
-
-
-def _format_sales(seats: bytes, tickets: int) -> str:
-    return f"{seats.decode()} free, {tickets} sold"
-
-
-OUTCOMES = {
-    "b1.offices": ExpectedOutcome("9 free, 2 sold", _format_sales),
-    "b1.yours": ExpectedOutcome("8 free, 2 sold", _format_sales),
-    "b1.clock": ExpectedOutcome("different", _compare_revisions),
-}

@@ -8,7 +8,6 @@ from nats.js.errors import KeyNotFoundError, NotFoundError
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.checks.feedback import print_message
-from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.storage.base import StorageError
 from kvcore.storage.custom import LogFile
 
@@ -81,13 +80,3 @@ async def cut_power_repeatedly(cluster: BaseCluster, cuts: int) -> tuple[int, in
     kv = await (await cluster.connect()).jetstream().key_value("sales")
     stored = await kv.keys()
     return len(acked), len(set(acked) & set(stored))
-
-
-def _format_survivor_count(survivors: list[int]) -> str:
-    return {10: "ten", 9: "nine"}.get(len(survivors), "fewer")
-
-
-OUTCOMES = {
-    "b2.naive": ExpectedOutcome("fewer", _format_survivor_count),
-    "b2.yours": ExpectedOutcome("ten", _format_survivor_count),
-}

@@ -1,11 +1,10 @@
-"""Helpers and expected prediction outcomes for build 3."""
+"""Helpers for the experiments of build 3."""
 
 import nats.errors
 import nats.js.errors
 from nats.js.kv import KeyValue
 
 from kvcore.lab.checks.feedback import print_message
-from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.build3_replication.reference import Reference
 from kvcourse.exercises.build3_replication.run_schedule import format_logs
@@ -34,15 +33,3 @@ async def put(kv: KeyValue, value: str) -> str:
     except (nats.errors.Error, nats.js.errors.Error):
         return "not acked"
     return "acked"
-
-
-def _list_holders(group: RaftHarness) -> str:
-    holders = [name for name in group.running if group.commands(name)]
-    return " and ".join(holders) or "neither"
-
-
-OUTCOMES = {
-    "b3.fire": ExpectedOutcome("neither", _list_holders),
-    "b3.follower": ExpectedOutcome("acked"),
-    "b3.leader": ExpectedOutcome("not acked"),
-}

@@ -1,4 +1,4 @@
-"""Helpers and expected prediction outcomes for build 4."""
+"""Helpers for the experiments of build 4."""
 
 import asyncio
 
@@ -7,7 +7,6 @@ import nats.js.errors
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcourse.exercises.build4_elections.reference import Reference
 
@@ -56,13 +55,3 @@ async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple
     async with asyncio.timeout(10):  # `keys` can wait forever after a leader change
         stored = await kv.keys()
     return len(acked), len(set(acked) & set(stored))
-
-
-def _classify_duration(seconds: float) -> str:
-    return "under 0.1 s" if seconds < 0.1 else "under 2 s" if seconds < 2 else "longer"
-
-
-OUTCOMES = {
-    "b4.naive": ExpectedOutcome("no"),
-    "b4.gap": ExpectedOutcome("under 2 s", _classify_duration),
-}

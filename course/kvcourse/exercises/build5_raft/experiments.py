@@ -1,15 +1,13 @@
-"""Helpers and expected prediction outcomes for build 5."""
+"""Helpers for the experiments of build 5."""
 
 import linecache
 from pathlib import Path
 from tempfile import mkdtemp
 
 from kvcore.lab import progress_file
-from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.lessons import write_atomically
 from kvcore.limits import Nanos
 from kvcore.raft.custom import RequestVote, VoteReply
-from kvcore.verify.fault_run import FaultRunResult
 from kvcourse.small_raft import SmallRaft
 
 _IMPORTS = "from kvcore.raft.custom import *\n\n\n"
@@ -39,10 +37,3 @@ def save_class(consensus: type, name: str = "my_raft.py") -> str:
     file = (progress_path.parent if progress_path else Path(mkdtemp())) / name
     write_atomically(file, (_IMPORTS + cell).encode(), back_up=True)  # it may have been edited
     return f"{file}:{consensus.__name__}"
-
-
-def _format_found_bug(run: FaultRunResult | None) -> str:
-    return "no" if run is None else "yes"
-
-
-OUTCOMES = {"b5.naive": ExpectedOutcome("yes", _format_found_bug)}

@@ -1,20 +1,8 @@
-"""Helpers for lesson 07, and the mapping of measurements to prediction options."""
+"""Helpers for lesson 07."""
 
-from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.viz.figure import show
 from kvcourse.exercises.lesson07_reads.a_consistency_models import HISTORIES
 from kvcourse.exercises.lesson07_reads.histories import PriceCall, history_diagram
-
-
-def _classify_stale_reads(count: int, total: int) -> str:
-    return {0: "none", total: "all"}.get(count, "some")
-
-
-OUTCOMES = {
-    "07.after": ExpectedOutcome("some", _classify_stale_reads),
-    "07.leader": ExpectedOutcome("10", bytes.decode),
-}
-
 
 _EXAMPLE = (
     PriceCall("bo", "put", 12, 1, 7),

@@ -1,7 +1,7 @@
-"""Helpers and expected prediction outcomes for lesson 13."""
+"""Helpers for the experiments of lesson 13."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from textwrap import fill
 
 from msgspec.structs import replace
@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.panels import render_prose, render_python, show_panel
-from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.limits import MILLISECOND_NS
 from kvcore.sim.faults.nemesis import Fault
 from kvcore.sim.faults.operations import History
@@ -23,27 +22,13 @@ _LINE_WIDTH = 74  # characters
 _TIMEOUT_NS = 200 * MILLISECOND_NS
 
 
-def _name_failing_assumptions(verdicts: Mapping[str, str]) -> str:
-    """Return which assumptions make the checker report a violation."""
-    failures = [name for name in ASSUMPTIONS[:2] if verdicts[name] == "invalid"]
-    return {0: "neither", 2: "both"}.get(len(failures), "".join(failures))
-
-
-OUTCOMES = {
-    "13.unknown": ExpectedOutcome("both", _name_failing_assumptions),
-    "13.quiet": ExpectedOutcome(
-        "nothing", lambda failures: "a violation" if failures else "nothing"
-    ),
-    "13.random": ExpectedOutcome("no", lambda failure: "yes" if failure else "no"),
-}
-
-
 def check_assuming(history: History, assumed: str) -> LinearizabilityReport:
     """Check a history under one of the `ASSUMPTIONS` about timed-out writes.
 
     "applied" means that each such write took effect before its timeout.
     """
-    assert assumed in ASSUMPTIONS, assumed
+    if assumed not in ASSUMPTIONS:
+        raise ValueError(f"{assumed!r} is not one of {ASSUMPTIONS}")
     adjusted = History()
     for operation in history.operations:
         if operation.result != "unknown" or not operation.is_write or assumed == "either":

@@ -1,7 +1,7 @@
-"""Helpers for lesson 15, and the mapping of measurements to prediction options."""
+"""Helpers for lesson 15."""
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import pairwise
 
@@ -12,7 +12,6 @@ from nats.js.kv import KeyValue
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.diagrams.raft_logs import group_logs
-from kvcore.lab.predictions import ExpectedOutcome
 from kvcore.viz import Picture, ServerLog, server_logs
 
 BUCKET = "orders"
@@ -71,29 +70,3 @@ async def keep_writing(cluster: BaseCluster, ack_times: list[float]) -> None:
 def count_outages(ack_times: Sequence[float]) -> int:
     """Count the gaps between acks that last longer than a failover."""
     return sum(later - earlier > _OUTAGE_SECONDS for earlier, later in pairwise(ack_times))
-
-
-def _classify_election(leader: str) -> str:
-    return f"yes, {leader}" if leader else "no"
-
-
-def _classify_orders(outages: Mapping[str, int]) -> str:
-    safe = [order for order, count in outages.items() if not count]
-    if len(safe) == len(outages):
-        return "all three"
-    if len(safe) == 2:
-        return "both that begin with add"
-    return f"only {safe[0]}" if safe else "none"
-
-
-def _classify_loss(lost: Collection[str], acked: Collection[str]) -> str:
-    if not lost:
-        return "none: they were committed"
-    return f"all {len(acked)}" if len(lost) == len(acked) else f"the last {len(lost)}"
-
-
-OUTCOMES = {
-    "15.empty": ExpectedOutcome("no", _classify_election),
-    "15.order": ExpectedOutcome("only add, remove, wipe", _classify_orders),
-    "15.lost": ExpectedOutcome("the last 10", _classify_loss),
-}
