@@ -1,0 +1,50 @@
+"""Learners keep their edited notebooks across upgrades, so what those import must stay."""
+
+from pkgutil import resolve_name
+
+import pytest
+
+IMPORTED_BY_0_1_0 = """
+kvcore.jetstream.stream: custom
+kvcore.jetstream.stream.custom: WrongRevision
+kvcore.lab: Cluster check hint logs outcome overview player predict preflight progress reveal run
+kvcore.lab: show_plot show_source show_trace show_widget stream sweep timeline use
+kvcore.raft: custom
+kvcore.raft.custom: AppendEntries AppendReply Entry HardState NotLeader Output RequestVote
+kvcore.raft.custom: VoteReply new_entry
+kvcore.storage: custom
+kvcore.testing: find_failure simulate
+kvcore.verify.fault_run: shrink
+kvcore.verify.invariants: InvariantViolated
+kvcore.verify.linearizability: check_linearizability
+kvcore.verify.raft_harness: NotElectedError RaftHarness
+kvcore.viz: WatchView counterexample disk_layers watch_views
+kvcourse.exercises.build1_store.experiments: ClockStore NaiveStore
+kvcourse.exercises.build2_log.experiments: NaiveLog cut_power_repeatedly put_then_cut_power
+kvcourse.exercises.build3_replication.experiments: NaiveReplication print_trace put
+kvcourse.exercises.build3_replication.parts: FixedLeader
+kvcourse.exercises.build4_elections.experiments: NaiveElections crash_leaders measure_failover
+kvcourse.exercises.build4_elections.replica: Replica
+kvcourse.exercises.build5_raft.experiments: NaiveRaft save_class
+kvcourse.exercises.build5_raft.fault_runs: find_failing_run run_next_seeds
+kvcourse.exercises.lesson01_put_get.bytes_view: bytes_view
+kvcourse.exercises.lesson04_elections.election_trials: elections
+kvcourse.exercises.lesson06_partitions.scenarios: entries_of
+kvcourse.exercises.lesson07_reads.experiments: show_histories
+kvcourse.exercises.lesson13_testing.experiments: check_assuming show_changes show_run
+kvcourse.exercises.lesson13_testing.fault_runs: record_history run_with_faults
+kvcourse.exercises.lesson14_leases.experiments: Job draw_leadership simulate_once
+kvcourse.exercises.lesson15_membership.experiments: count_outages create_orders describe_members
+kvcourse.exercises.lesson15_membership.experiments: draw_logs keep_writing
+kvcourse.exercises.lesson16_fleet.experiments: reference_day
+kvcourse.exercises.lesson16_fleet.fleet: BUILT_IN Fleet HUGE KEY V1 find_problems make_release
+kvcourse.exercises.lesson16_fleet.fleet: services_in_stage
+kvcourse.exercises.lesson18_real_nats.comparison: expectations
+"""
+
+
+@pytest.mark.parametrize("line", IMPORTED_BY_0_1_0.strip().splitlines())
+def test_names_can_still_be_imported(line):
+    module, names = line.split(": ")
+    for name in names.split():
+        assert resolve_name(f"{module}.{name}") is not None
