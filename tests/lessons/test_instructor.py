@@ -5,13 +5,14 @@ import re
 import nbformat
 import pytest
 
-from kvcore.lessons import COURSE, PARTS, START_PAGE, number
+from kvcore.lessons import COURSE, PARTS, START_PAGE, find_lesson, number
 from tests.lessons.test_structure import LESSONS, NOTEBOOKS, cells
 from tests.support import grading
 from tests.support.sections import split_sections
 
 GUIDE = (COURSE / "INSTRUCTOR.md").read_text(encoding="utf-8")
-SCHEDULED = [*LESSONS, *sorted(COURSE.glob("build_*.ipynb"))]
+*BUILDS, COMPLETE_RAFT = sorted(COURSE.glob("build_*.ipynb"))
+SCHEDULED = [*LESSONS, *BUILDS, find_lesson("x3"), COMPLETE_RAFT]
 DEMONSTRATION = "demonstration"
 DEMONSTRATION_MINUTES = 5
 
