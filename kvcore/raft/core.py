@@ -358,10 +358,11 @@ class Raft:
         """Step down if a majority was silent for an election timeout; return True if leading."""
         member, state = self._member, self._member.state
         assert state.role is Role.LEADER, "only a leader checks its quorum"
-        if member.count_active_voters(member.now - member.max_timeout) < state.members.majority:
-            member.become_follower(state.hard.term, "")
+        active_voters = member.count_active_voters(member.now - member.max_timeout)
+        if active_voters < state.members.majority:
+            member.become_follower(self.term, leader="")  # it knows of no leader
             return False
-        transfer.abort_if_expired(member)
+        transfer.abort_if_expired(member)  # a planned handover of leadership can time out too
         return True
 
     def send_heartbeats(self, now: Nanos) -> tuple[IdleHeartbeat, tuple[str, ...]] | None:

@@ -202,7 +202,8 @@ class FaultRunResult(Struct):
         summary = (
             f"seed {self.seed}: {', '.join(self.injected)}; {len(history.operations)} operations, "
             f"{history.count('ok')} ok, {history.count('refused')} refused, "
-            f"{history.count('unknown')} unknown; {self.leaders} leaders"
+            f"{history.count('unknown')} unknown"
+            + (f"; {self.leaders} leaders" if self.leaders else "")  # not counted for a custom Raft
         )
         if not self.violations:
             return f"{summary}\nno violation"

@@ -206,7 +206,8 @@ def _build_table(log: Sequence[StripEntry], last: dict[int, str]) -> Table:
         notes += [f"last of {entry.key}"] if entry.revision in last else []
         term = (str(entry.term),) if with_term else ()
         value = entry.value if entry.operation == "put" else "(no value)"
-        cells = (entry.key, entry.operation, value, entry.state, ", ".join(notes))
+        operation = entry.operation if entry.key or entry.state != "removed" else ""
+        cells = (entry.key, operation, value, entry.state, ", ".join(notes))
         rows.append((str(entry.revision), *term, *cells))
     columns = ("revision", *(("term",) if with_term else ()))
     return Table((*columns, "key", "operation", "value", "state", "note"), tuple(rows))

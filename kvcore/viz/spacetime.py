@@ -292,4 +292,4 @@ def _build_event_table(timeline: Timeline) -> Table:
 
 
 def _format_ms(moment: float | None) -> str:
-    return "never" if moment is None else f"{moment:.2f} ms"
+    return "n/a" if moment is None else f"{moment:.2f} ms"

@@ -30,8 +30,8 @@ class Redelivery:
         return max(wait, CONSUMER_TIMER_MIN_NS)
 
     def start_timer(self, seq: int, redeliveries: int, now: Nanos) -> None:
-        """Start or restart a message's ack timer, after a delivery or `in_progress` (+WPI)."""
-        self.queue.pop(seq, None)
+        """Start or restart a message's ack timer, after a delivery or `in_progress`."""
+        self.queue.pop(seq, None)  # cancel a redelivery that is waiting for a worker
         self._set_deadline(seq, now + self.get_ack_wait(redeliveries))
 
     def delay(self, seq: int, redeliveries: int, now: Nanos, delay: Nanos) -> None:

@@ -11,6 +11,7 @@ from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcourse.exercises.build4_elections.reference import Reference
 
 _PAUSE_SECONDS = 0.02
+_ELECTION_LIMIT_SECONDS = 30
 
 
 class NaiveElections(Reference):
@@ -28,6 +29,8 @@ async def measure_failover(cluster: BaseCluster, bucket: str) -> float:
     await cluster.crash(leader)
     crashed_at = cluster.time()
     while not await cluster.leader(bucket):
+        if cluster.time() > crashed_at + _ELECTION_LIMIT_SECONDS:
+            raise TimeoutError(f"no new leader within {_ELECTION_LIMIT_SECONDS} s")
         await asyncio.sleep(_PAUSE_SECONDS)
     seconds = cluster.time() - crashed_at
     await cluster.restart(leader)
