@@ -7,7 +7,7 @@ import nbformat
 import pytest
 
 from kvcore.lessons import find_lesson
-from tests.lessons.test_reruns import problems
+from tests.lessons.test_reruns import find_problems
 from tests.support.notebook import run
 
 
@@ -30,6 +30,6 @@ def test_slider_limits_give_different_plots(lesson, cell_ids, callback):
 
     executed = run(notebook)
 
-    assert problems(executed) == []
+    assert find_problems(find_lesson(lesson), executed) == []
     lowest, highest = (cell.outputs[-1].data["image/png"] for cell in executed.cells[-2:])
     assert lowest != highest

@@ -201,7 +201,7 @@ def test_timeline_shows_terms_partition_votes_and_truncation(timeline):
     assert "2 messages between servers, 1 of them lost." in picture.alt
     assert picture.alt.endswith("1 heartbeats are not drawn.")
     rows = {row[1:] for row in picture.table.rows}
-    assert ("n1", "append #2 a=2", "n3", "never", "lost") in rows
+    assert ("n1", "append #2 a=2", "n3", "n/a", "lost") in rows
     assert ("n1", "leads in term 1", "", "60.00 ms", "") in rows
     assert ("A", "put a=2 ?", "n1", "never", "unknown") in rows
     assert list(picture.table.rows) == sorted(

@@ -38,7 +38,7 @@ def test_alt_text_lists_operations_in_arrival_order():
 
 def test_lost_message_has_no_arrival_time():
     row = call_diagram(["B", "n1"], RACE[4:]).table.rows[0]
-    assert row == ("B", "put 7 ?", "2.00 ms", "never", "never", "never", "unknown")
+    assert row == ("B", "put 7 ?", "2.00 ms", "n/a", "n/a", "n/a", "unknown")
 
 
 def test_fault_band_is_labeled():
