@@ -22,7 +22,7 @@ from nbclient import NotebookClient
 
 from kvcore.lessons import notebooks, number, write_atomically
 
-KEEP_CELL = {"tags", "editable", "deletable"}
+KEEP_CELL = {"tags", "editable", "deletable", "former_hashes"}
 
 
 def merge_streams(outputs: list[nbformat.NotebookNode]) -> list[nbformat.NotebookNode]:

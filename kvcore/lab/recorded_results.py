@@ -2,7 +2,8 @@
 
 Cells tagged `real-servers` need processes or containers. In a browser, or without the lesson's
 tool, each is replaced with a call that displays its stored outputs. Cells are recognized by their
-source, so an edited cell runs normally.
+source, so an edited cell runs normally. Learners keep notebooks from earlier releases, so a cell's
+metadata can list the `hash_source` of its former versions under `former_hashes`.
 """
 
 import json
@@ -12,6 +13,7 @@ import sys
 import textwrap
 from collections.abc import Callable
 from functools import cache
+from hashlib import sha256
 from typing import Any, TypeAlias
 
 from kvcore.cluster.notebook import running_ipython
@@ -71,12 +73,17 @@ def is_recorded(cell: NotebookJson) -> bool:
     return TAG in cell["metadata"].get("tags", ())
 
 
+def hash_source(source: list[str] | str) -> str:
+    """Return a short hash of a cell's source, ignoring the whitespace around it."""
+    return sha256("".join(source).strip().encode(errors="replace")).hexdigest()[:12]
+
+
 class CellReplay:
     """The IPython hooks that replace cells, and that explain the errors of other cells."""
 
     def __init__(self, shell: Any) -> None:
         self._shell = shell
-        self._cells_by_source: dict[str, NotebookJson] = {}
+        self._cells_by_hash: dict[str, NotebookJson] = {}
         self._requirement = self._error_note = ""
         self._has_cell_ids = False
         self._show_traceback: Callable[..., None] = shell.showtraceback
@@ -85,25 +92,33 @@ class CellReplay:
 
     def start(self, cells: list[NotebookJson], requirement: str, error_note: str = "") -> None:
         """Replay the tagged cells. `requirement` completes the sentence "This cell needs …"."""
-        self._cells_by_source = {_join(cell["source"]): cell for cell in cells if is_recorded(cell)}
+        self._cells_by_hash = {
+            source_hash: cell
+            for cell in filter(is_recorded, cells)
+            for source_hash in (
+                hash_source(cell["source"]),
+                *cell["metadata"].get("former_hashes", ()),
+            )
+        }
         self._requirement, self._error_note = requirement, error_note
         # JupyterLab sends each cell's ID, which tells a learner's copy from the original.
         self._has_cell_ids |= self._get_cell_id() in {cell.get("id", "") for cell in cells}
 
     def stop(self) -> None:
         """Let all cells run."""
-        self._cells_by_source, self._error_note = {}, ""
+        self._cells_by_hash, self._error_note = {}, ""
 
-    def show(self, source: str) -> None:
+    def show(self, source_hash: str) -> None:
         """Display a cell's stored outputs, with the learner's prediction filled in."""
-        outputs = self._cells_by_source[source]["outputs"]
+        cell = self._cells_by_hash[source_hash]
+        outputs = cell["outputs"]
         if not outputs:
             print(f"[Not run] This cell needs {self._requirement}.")
             return
         print(
             f"[Recorded] This cell needs {self._requirement}. The unedited lesson gave this result:"
         )
-        match = _OUTCOME.search(source)
+        match = _OUTCOME.search("".join(cell["source"]))
         for output in outputs:
             _display_output(output, (prediction(match["id"]) if match else "") or NO_PREDICTION)
 
@@ -113,13 +128,13 @@ class CellReplay:
         return cell_id
 
     def _substitute_cell(self, lines: list[str]) -> list[str]:
-        source = _join(lines)
-        cell = self._cells_by_source.get(source)
+        source_hash = hash_source(lines)
+        cell = self._cells_by_hash.get(source_hash)
         if cell is None or (self._has_cell_ids and self._get_cell_id() != cell["id"]):
             return lines
         return [
             f"from {__name__} import get_replay as _get_replay\n",
-            f"_get_replay(get_ipython()).show({source!r})\n",
+            f"_get_replay(get_ipython()).show({source_hash!r})\n",
         ]
 
     def _show_traceback_with_note(self, *args: Any, **options: Any) -> None:
@@ -133,10 +148,6 @@ class CellReplay:
 def get_replay(shell: Any) -> CellReplay:
     """Return an IPython shell's replay, and install it on first use."""
     return CellReplay(shell)
-
-
-def _join(lines: list[str] | str) -> str:
-    return "".join(lines).strip()
 
 
 def _display_output(output: NotebookJson, predicted: str) -> None:

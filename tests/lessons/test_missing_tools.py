@@ -87,6 +87,17 @@ def test_edited_or_added_cell_runs_and_its_error_names_the_tool(kernel, change):
 
 
 @pytest.mark.slow
+def test_cell_from_release_0_1_0_is_still_replayed(kernel):
+    kernel.run("from kvcore.lab import check_tools; check_tools('18')")
+    reply = kernel.run(
+        "nats_acks = await record_acks(Cluster.nats_processes(3))\n"
+        'outcome("18.failover", nats_acks[10])'
+    )
+    assert reply.stdout.startswith("[Recorded]")
+    assert "under a second: False" in reply.stdout
+
+
+@pytest.mark.slow
 def test_predictions_and_checks_are_the_learners_own(kernel):
     run_cell(kernel, "check_tools(")
     run_cell(kernel, 'predict("18.batch"', edit='\npredict("18.batch", answer="both")')
