@@ -309,7 +309,7 @@ class ModelChecker:
                     events = (
                         events
                         + self._path_to(global_state, parents)
-                        + (self._describe(global_state, event),)
+                        + (self._describe_with_effects(global_state, event),)
                     )
                     counterexample = _counterexample(error, events, self._checked_states)
                     return SearchResult(len(parents), steps, counterexample, is_complete=False)
@@ -333,7 +333,7 @@ class ModelChecker:
                 global_state = global_state._replace(in_flight=())
                 continue
             event = self._parse(global_state, line)
-            events = (*events, self._describe(global_state, event))
+            events = (*events, self._describe_with_effects(global_state, event))
             try:
                 after = self._after(global_state, event)
             except AssertionError as error:
@@ -558,20 +558,22 @@ class ModelChecker:
     ) -> tuple[str, ...]:
         events: list[str] = []
         while (step := parents[global_state]) is not None:
-            before = step[0]
-            events.append(
-                self._describe(before, step[1]) + self._describe_new_leader(before, global_state)
-            )
-            global_state = before
+            global_state, event = step
+            events.append(self._describe_with_effects(global_state, event))
         return tuple(reversed(events))
 
-    def _describe_new_leader(self, before: GlobalState, after: GlobalState) -> str:
-        """Describe a new leader, if any, since the deciding vote is not a separate event."""
-        for old, new in zip(before.nodes, after.nodes, strict=True):
-            previous, state = self._nodes[old].state, self._nodes[new].state
-            if state.role is Role.LEADER and previous.role is not Role.LEADER:
-                return f"; {state.server} leads, and appends entry {state.last_index}"
-        return ""
+    def _describe_with_effects(self, before: GlobalState, event: ModelEvent) -> str:
+        """Include elections and commits, since the deciding reply may not be a separate event."""
+        text = self._describe(before, event)
+        self._checked_states = states = self.states(before.nodes)
+        with suppress(AssertionError):  # the last event of a counterexample
+            self._after(before, event)
+        for old, new in zip(states, self._checked_states, strict=True):
+            if new.role is Role.LEADER and old.role is not Role.LEADER:
+                text += f"; {new.server} leads, and appends entry {new.last_index}"
+            if new.commit > old.commit:
+                text += f"; {new.server} commits up to entry {new.commit}"
+        return text
 
     def _describe(self, global_state: GlobalState, event: ModelEvent) -> str:
         state = self._nodes[global_state.nodes[event.server]].state

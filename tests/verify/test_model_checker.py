@@ -143,3 +143,13 @@ def test_search_is_deterministic():
     rules = replace(PAPER, can_grant_vote=votes_by_length)
     bounds = Bounds(proposals=0, restarts=0, states=40_000)
     assert check_model(rules=rules, bounds=bounds) == check_model(rules=rules, bounds=bounds)
+
+
+@pytest.mark.parametrize("ending", [(), ("campaign a", "a>c")])
+def test_counterexample_reports_every_election_and_commit(ending):
+    rules = replace(PAPER, can_grant_vote=votes_by_length)
+    start = ("campaign a", "a>b", "campaign b", "b>c", "b>c", "restart a", "campaign a", *ending)
+    events = check_model(rules=rules, start=start).counterexample.events
+    assert "; a leads" in events[1]
+    assert events[4].endswith("; b commits up to entry 2")
+    assert "; a leads" in events[-1]

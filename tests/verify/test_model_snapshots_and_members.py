@@ -135,7 +135,10 @@ def test_scripted_events_are_described():
     _, events, _ = checker.play((*REMOVED, "leave c", "trim a", "heartbeat a", "restart b"))
     assert events[-6:] == (
         "a changes the voters to a b d",
-        "d receives from a: term 2, entries 5 (term 2) after 4 - term 2, accepted up to 5",
+        (
+            "d receives from a: term 2, entries 5 (term 2) after 4 - term 2, accepted up to 5"
+            "; a commits up to entry 5; d commits up to entry 4"
+        ),
         "c, which was removed, deletes its state",
         "a compacts its log before entry 5",
         "a, leader of term 2, sends heartbeats",
