@@ -6,6 +6,8 @@ from random import Random
 import pytest
 
 from kvcore.cluster import run_isolated
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import grade
 from kvcore.raft.rules import PAPER
 from kvcore.sim.faults.operations import History
 from kvcore.verify.linearizability import check_linearizability
@@ -109,3 +111,10 @@ def test_diagram_marks_non_linearizable_read():
     plain = history_diagram(calls, title="C", show_order=False)
     assert "×" not in plain.svg + plain.text()
     assert "order" not in plain.text()
+
+
+def test_guarantees_may_be_listed_in_any_order():
+    (models,) = right_answers("07a")[0].ordered(("models",))
+    both = "Read your writes,monotonic reads"
+    assert grade("07a", (models | {"C": both},))
+    assert "when did it begin" in grade("07a", (models | {"A": both},)).hint_text

@@ -14,7 +14,7 @@
 
 Each likely wrong answer maps to a hint. The verdict reports the first wrong answer in question
 order, and never reveals the correct one. 1 and True are different answers; strings are compared
-ignoring case and surrounding whitespace.
+ignoring case, surrounding whitespace and the order of comma-separated items.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -124,9 +124,13 @@ def grade_quiz(
 
 
 def answers_match(first: object, second: object) -> bool:
-    """Compare two answers, ignoring case and outer whitespace; 1 does not equal True."""
+    """Compare two answers, ignoring case, spacing and order around commas; 1 is not True."""
     if isinstance(first, str) and isinstance(second, str):
-        return first.strip().casefold() == second.strip().casefold()
+        return _split_items(first) == _split_items(second)
     if isinstance(first, bool) or isinstance(second, bool):
         return first is second
     return bool(first == second)
+
+
+def _split_items(answer: str) -> list[str]:
+    return sorted(item.strip().casefold() for item in answer.split(","))
