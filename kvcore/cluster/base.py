@@ -110,7 +110,8 @@ class BaseCluster(ABC):
         self.login: dict[str, Any] = {}  # the credentials that the last client used
         self._started = datetime.now(UTC)
         self._started_monotonic = time.monotonic()
-        self._operations = OperationLog(self.time)
+        self._operations = OperationLog(self.time, self._describe_faults)
+        self._is_disabled = False
 
     # Available on every backend.
 
@@ -157,12 +158,12 @@ class BaseCluster(ABC):
             >>> nc = await cluster.connect(server="n2", name="reader")
         """
         if server is not None:
-            urls = {card.name: card.url for card in self.servers}
-            if server not in urls:
-                raise ValueError(f"no server {server!r}; choose from {', '.join(urls)}")
+            card = self._get_server(server)
             if "servers" in options:
                 raise ValueError("Pass either server (a name) or servers (URLs), not both.")
-            options = {"servers": [urls[server]], "allow_reconnect": False, **options}
+            options = {"servers": [card.url], "allow_reconnect": False, **options}
+            if self.backend != "sim" and card.status not in ("up", "paused", "elsewhere"):
+                options.setdefault("max_reconnect_attempts", 1)  # the default takes two minutes
         return await self._connect(options)
 
     @abstractmethod
@@ -239,11 +240,27 @@ class BaseCluster(ABC):
 
     def _disable_methods(self, *exempt: str, reason: str = CLOSED_MESSAGE) -> None:
         """Make later calls on this cluster and its clients raise an error that gives `reason`."""
+        self._is_disabled = True
         disable_methods(
             self, (method for method in _DISABLED_ON_CLOSE if method not in exempt), reason
         )
         for client in self._clients:
             disable_methods(client, CLIENT_METHODS, reason)
+
+    def _describe_faults(self) -> str:
+        if self._is_disabled or self.backend == "nats":  # the servers' status is unknown
+            return ""
+        network = " The network is partitioned." if self._is_partitioned() else ""
+        return f"Servers now: {', '.join(map(repr, self.servers))}.{network}"
+
+    def _is_partitioned(self) -> bool:
+        return False
+
+    def _get_server(self, name: str) -> ServerCard:
+        cards = {card.name: card for card in self.servers}
+        if name not in cards:
+            raise ValueError(f"no server {name!r}; choose from {', '.join(cards)}")
+        return cards[name]
 
     async def disconnect(self, client: Client) -> None:
         """Drop a client's connection. The client reconnects if its options allow it.
@@ -251,6 +268,8 @@ class BaseCluster(ABC):
         Example:
             >>> await cluster.disconnect(nc)
         """
+        if not isinstance(client, Client):
+            raise TypeError(f"disconnect() expects a client from connect(), not {client!r}.")
         disconnect(client)
 
     # The cluster as data.
@@ -561,6 +580,9 @@ class BaseCluster(ABC):
         The simulator returns the leader with the highest term. Real clusters return the one that
         the most servers report.
 
+        Raises:
+            ValueError: The servers agree that there is no such bucket.
+
         Example:
             >>> leader = await cluster.leader("flags")
         """
@@ -594,6 +616,8 @@ class BaseCluster(ABC):
         Example:
             >>> await cluster.move_leader("flags", "n2")
         """
+        if self.backend != "nats":  # the names of external servers are unknown
+            self._get_server(to)
         deadline = self.time() + _TRANSFER_SECONDS
         while (leader := await self.leader(bucket)) != to:
             if self.time() > deadline:
@@ -692,7 +716,9 @@ def complete_partition(
     listed = [name for group in groups for name in group]
     for name in listed:
         if name not in servers and name not in clients:
-            raise ValueError(f"no server or client {name!r}; choose from {', '.join(servers)}")
+            named = (client for client in clients if client and client != replicas.INTERNAL_CLIENT)
+            choices = ", ".join(dict.fromkeys([*servers, *named]))
+            raise ValueError(f"no server or client {name!r}; choose from {choices}")
         if listed.count(name) > 1:
             raise ValueError(f"{name} is in two groups")
     rest = [name for name in servers if name not in listed]

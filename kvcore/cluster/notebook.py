@@ -7,7 +7,7 @@ cluster's loop (`sim/runtime/handoff.py`). The nested statements of magics find 
 are run as they are.
 
 An interrupted or stalled statement is canceled. A custom exception handler shows the reason instead
-of CancelledError, and hides nats-py's internal frames in tracebacks.
+of CancelledError, hides nats-py's internal frames, and adds a line of context (`error_notes.py`).
 
 A widget callback (`call`) can arrive while a statement runs, either from another thread
 (JupyterLab's default) or from the statement itself. It is then queued until the statement ends;
@@ -34,6 +34,7 @@ from typing import Any
 
 from nats.errors import Error as NatsError
 
+from kvcore.cluster.error_notes import EXPLAINED_ERRORS, explain_error, report_unawaited
 from kvcore.cluster.scope import RUN_SCOPE, ClusterScope, RealServers
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runtime import runner
@@ -72,7 +73,10 @@ class Shell(ClusterScope):
         self._original = ipython.run_code
         self._kernel_loop = asyncio._get_running_loop()  # noqa: SLF001 - None outside a kernel
         ipython.run_code = self._run_code
-        ipython.set_custom_exc((asyncio.CancelledError, NatsError), self._show_reason)
+        ipython.set_custom_exc(
+            (asyncio.CancelledError, NatsError, *EXPLAINED_ERRORS), self._show_reason
+        )
+        ipython.events.register("post_run_cell", partial(report_unawaited, ipython.user_ns))
         self._patches.enter_context(patch_user_clocks([ipython.user_ns]))
         StoppedCells(ipython)
         _queue_widget_messages(ipython)
@@ -131,8 +135,14 @@ class Shell(ClusterScope):
     def _show_reason(
         self, ipython: Any, _kind: Any, error: Any, traceback: Any, tb_offset: int | None = None
     ) -> None:
-        """Show an error with only the learner's frames, hiding those of nats-py."""
+        """Show a NATS error or a known slip with only the learner's frames, and with context."""
         reason = self._reasons[-1] if self._reasons else error
+        note = explain_error(reason)
+        if not note and not isinstance(error, asyncio.CancelledError | NatsError):
+            ipython.showtraceback(running_compiled_code=True)
+            return
+        if note and note not in getattr(reason, "__notes__", ()):
+            reason.add_note(note)
         reason.__cause__, reason.__suppress_context__ = None, True
         own = strip_library_frames(traceback)
         ipython.showtraceback(

@@ -59,8 +59,11 @@ class OperationRow(Struct, kw_only=True):
 class OperationLog:
     """The newest operations of a cluster's clients, ordered by start time."""
 
-    def __init__(self, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, clock: Callable[[], float], describe_cluster: Callable[[], str] = str
+    ) -> None:
         self.clock = clock
+        self.describe_cluster = describe_cluster
         self.rows: deque[OperationRow] = deque(maxlen=limits.OPERATIONS_COUNT)
         self.client_numbers = itertools.count(1)
 
@@ -76,6 +79,7 @@ class RecordingClient(Client):  # type: ignore[misc]
     def __init__(self, log: OperationLog) -> None:
         super().__init__()
         self._log = log
+        self.describe_cluster = log.describe_cluster
         self._label = ""
         self._failed_at: float | None = None
         self._instant_failures = 0

@@ -16,13 +16,17 @@ import msgspec
 from nats.aio.client import Client
 from nats.errors import Error as NatsError
 
-from kvcore.jetstream.errors import SERVER_NOT_MEMBER, SYSTEM_UNAVAILABLE
+from kvcore.jetstream.errors import SERVER_NOT_MEMBER, STREAM_NOT_FOUND, SYSTEM_UNAVAILABLE
 from kvcore.structs import FrozenStruct
 
 INTERNAL_CLIENT = "kvcore-lab"  # hidden from `Cluster.operations` and the player
 _REQUEST_SECONDS = 2.0
 _REMOVAL_SECONDS = 30.0
 _RETRY_SECONDS = 0.1
+
+
+class StreamNotFoundError(RuntimeError):
+    """A server replied that a bucket's stream does not exist."""
 
 
 class Connectable(Protocol):
@@ -76,6 +80,7 @@ class _ClusterInfo(FrozenStruct):
 
 class _ApiError(FrozenStruct):
     description: str = "refused"
+    err_code: int = 0
 
 
 class _Reply(FrozenStruct):
@@ -91,17 +96,21 @@ async def find_leader(cluster: Connectable, bucket: str) -> str:
 
     All servers are queried, because a partitioned one may report a stale leader, or none.
     """
-    replies = asyncio.gather(*(_query_leader(cluster, url, bucket) for url in cluster.urls))
-    counts = Counter(name for name in await replies if name).most_common(2)
+    replies = await asyncio.gather(*(_query_leader(cluster, url, bucket) for url in cluster.urls))
+    if all(name is None for name in replies):
+        raise ValueError(f"There is no bucket {bucket!r}.")
+    counts = Counter(name for name in replies if name).most_common(2)
     is_tie = len(counts) > 1 and counts[0][1] == counts[1][1]
     return "" if is_tie or not counts else counts[0][0]
 
 
-async def _query_leader(cluster: Connectable, url: str, bucket: str) -> str:
-    """Return the leader according to one server, or "" if it has none or does not reply."""
+async def _query_leader(cluster: Connectable, url: str, bucket: str) -> str | None:
+    """Return the leader according to one server: "" if unknown, or None for no such bucket."""
     try:
         async with connect_briefly(cluster, servers=[url], allow_reconnect=False) as client:
             return (await _fetch_cluster_info(client, bucket)).leader
+    except StreamNotFoundError:
+        return None
     except (NatsError, OSError, RuntimeError):
         return ""
 
@@ -174,6 +183,8 @@ async def _request(client: Client, subject: str, body: bytes) -> _Reply:
         reply = msgspec.json.decode(message.data, type=_Reply)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise RuntimeError(f"invalid reply to {subject}: {error}") from error
+    if reply.error and reply.error.err_code == STREAM_NOT_FOUND.err_code:
+        raise StreamNotFoundError(reply.error.description)
     if reply.error:
         raise RuntimeError(reply.error.description)
     return reply

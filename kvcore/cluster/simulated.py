@@ -30,6 +30,7 @@ from kvcore.cluster.scope import ClusterScope
 from kvcore.cluster.trace_rows import MessageRow, RaftStateRow, list_messages, list_raft_states
 from kvcore.custom_code import CustomCodeError
 from kvcore.node.config import NodeConfig, RaftTimers
+from kvcore.node.node import Node
 from kvcore.sim.errors import REWOUND_MESSAGE, WRONG_LOOP_MESSAGE, NotSupportedError
 from kvcore.sim.hosts.views import META, ReplicaView
 from kvcore.sim.profiles import get_profile
@@ -222,6 +223,9 @@ class SimulatedCluster(BaseCluster):
         """Heal all partitions and one-way cuts. Links that lost data are reopened."""
         self.simulation.heal()
 
+    def _is_partitioned(self) -> bool:
+        return self.simulation.is_partitioned
+
     async def slow_links(self, name: str, seconds: float) -> None:
         """Add `seconds` of one-way latency between a server and the others; 0 removes it."""
         self.simulation.slow_links(name, _check_delay(seconds))
@@ -261,21 +265,31 @@ class SimulatedCluster(BaseCluster):
 
     async def step_down(self, bucket: str, to: str = "") -> None:
         """Transfer a bucket's leadership directly, even if no client can reach the leader."""
+        await self.leader(bucket)  # rejects an unknown bucket
         self.simulation.step_down(_to_group_name(bucket), to)
 
     async def leader(self, bucket: str) -> str:
         """Return the running server that leads a bucket in the latest term, or "" if none does.
 
         Raises:
-            ValueError: All servers are running and up to date, and none has the bucket.
+            ValueError: A majority is running and up to date, and knows of no such bucket.
         """
         leader = self.simulation.leader(_to_group_name(bucket))
-        if not leader and bucket != META and not self.views(bucket):
-            # A server that is behind in the meta log may be about to create its replica.
-            meta = self.views(META)
-            if all(view.applied == other.last_index for view in meta for other in meta):
-                raise ValueError(f"There is no bucket {bucket!r}.")
+        if not leader and bucket != META and self.lacks_bucket(bucket):
+            raise ValueError(f"There is no bucket {bucket!r}.")
         return leader
+
+    def lacks_bucket(self, bucket: str) -> bool:
+        """Return whether a bucket certainly does not exist, which takes a running majority."""
+        group, hosts = _to_group_name(bucket), self.simulation.hosts.values()
+        nodes = [host.node for host in hosts if isinstance(host.node, Node)]
+        if 2 * len(nodes) <= len(hosts) or any(
+            node.groups.get(group) or group in node.meta.machine.streams for node in nodes
+        ):
+            return False
+        # A server that is behind in the meta log may be about to learn of the bucket.
+        meta = [view for view in self.views(META) if view.role]
+        return all(view.applied == other.last_index for view in meta for other in meta)
 
     def views(self, bucket: str) -> list[ReplicaView]:
         """Return each replica's internal state: role, term, vote, log and election timer.

@@ -9,7 +9,7 @@ from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.diagrams.servers import group_name, server_cards
+from kvcore.lab.diagrams.servers import group_name, require_simulated, server_cards
 from kvcore.lessons import write_atomically
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.player.events import EventReader
@@ -117,17 +117,22 @@ def player(
 
     Raises:
         TypeError: `cluster` is neither a cluster nor a fault-injection run.
+        ValueError: The simulated cluster has no such bucket.
 
     Example:
         >>> player(cluster, "flags")
         >>> player(cluster).save("run.html")  # plays offline
     """
     if isinstance(cluster, FaultRunResult | ScenarioFailure):
+        if bucket or since is not None:
+            raise TypeError("`bucket` and `since` apply only to a cluster, not to a finished run.")
         return RunPlayer(cluster)
     if isinstance(cluster, RealCluster):
         return ReplicaTable(cluster, bucket)
     if not isinstance(cluster, SimulatedCluster):
         raise TypeError(f"player() expects a cluster or a fault run, not {cluster!r}")
+    if bucket:
+        require_simulated(cluster, bucket, "player")
     return ClusterPlayer(cluster, bucket, 0 if since is None else cluster.to_timestamp(since))
 
 

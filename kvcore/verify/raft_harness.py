@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from itertools import count, product
 from random import Random
-from typing import Any
+from typing import Any, NoReturn
 
 from msgspec.structs import replace
 
@@ -59,6 +59,15 @@ class NoMessageError(AssertionError):
 
 class LivelockError(AssertionError):
     """Servers keep sending messages although no time passes."""
+
+
+class _Servers(dict[str, HarnessServer]):
+    def __missing__(self, name: str) -> NoReturn:
+        raise ValueError(f"no server {name!r}; choose from {', '.join(self)}")
+
+    def require(self, *names: str) -> None:
+        for name in names:
+            _ = self[name]
 
 
 class RaftHarness:
@@ -107,7 +116,7 @@ class RaftHarness:
         self.names = list(names)
         self.now: Nanos = _START_NS
         self.auto_sync = auto_sync
-        self.servers: dict[str, HarnessServer] = {}
+        self.servers = _Servers()
         self.in_flight: list[Addressed] = []
         self.trace: list[str] = []
         self.committed: dict[int, tuple[Entry, str]] = {}
@@ -206,6 +215,9 @@ class RaftHarness:
 
     def put(self, name: str, command: str) -> int:
         """Propose a client's command. Return its index, or 0 if the server is not the leader."""
+        if not self.servers[name].is_up:
+            self._log(f"{name} does not receive {command}: it is down")
+            return 0
         try:
             return self.propose(name, command.encode())
         except NotLeader:
@@ -224,6 +236,7 @@ class RaftHarness:
 
     def pending(self, sender: str, to: str) -> list[Message]:
         """Return the messages in flight from one server to another, oldest first."""
+        self.servers.require(sender, to)
         return [m for recipient, m in self.in_flight if recipient == to and m.sender == sender]
 
     def deliver(self, sender: str, to: str, *, skip: int = 0, duplicate: bool = False) -> Message:
@@ -279,6 +292,7 @@ class RaftHarness:
     def partition(self, *sides: Iterable[str]) -> None:
         """Partition the network: drop messages between servers on different sides until `heal`."""
         links = {(a, b) for side in sides for a, b in product(side, repeat=2)}
+        self.servers.require(*(name for name, _ in sorted(links)))
         self._blocked_links = set(product(self.names, self.names)) - links
         self.in_flight = [(to, m) for to, m in self.in_flight if (m.sender, to) in links]
 
@@ -330,6 +344,9 @@ class RaftHarness:
 
     def time_out(self, name: str) -> None:
         """Fire a server's timer until it acts, with a heartbeat or an election."""
+        if not self.servers[name].is_up:
+            self._log(f"{name}'s timer does not fire: it is down")
+            return
         # Some consensus classes poll the clock every few milliseconds.
         if not any(self.fire_timer(name) for _ in range(_MAX_IDLE_TIMERS)):
             self._log(f"{name}'s timer fires repeatedly, with no effect")
@@ -378,6 +395,8 @@ class RaftHarness:
         Raises:
             NotElectedError: It did not win. The message compares its log with the voters' logs.
         """
+        if not self.servers[name].is_up:
+            raise NotElectedError(f"{name} is not elected: it is down")
         if voters:
             self.campaign(name, *voters)
         else:

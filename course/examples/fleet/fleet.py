@@ -119,8 +119,14 @@ class DemoFleet:
     async def _track_leader(self) -> None:
         """Poll the bucket's leader. The query is slow while a server is down."""
         while True:
-            self.leader = await self.cluster.leader(BUCKET)
+            self.leader = await self._find_leader()
             await asyncio.sleep(POLL_SECONDS)
+
+    async def _find_leader(self) -> str:
+        try:
+            return await self.cluster.leader(BUCKET)
+        except ValueError:  # the bucket was deleted
+            return ""
 
     def _record_run(self, name: str, now: Run) -> None:
         runs = self.runs.setdefault(name, [])
@@ -168,7 +174,7 @@ class DemoFleet:
         self.message = f"Rollback: {await roll_back(self.kv, 'the page')}."
 
     async def _kill_leader(self) -> None:
-        leader = await self.cluster.leader(BUCKET)
+        leader = await self._find_leader()
         if leader:
             await self.cluster.crash(leader)
             self.events[time.monotonic()] = f"{leader} is killed"

@@ -299,6 +299,9 @@ class DockerCluster(RealCluster):
         """Reconnect all servers to the same peer network."""
         await asyncio.to_thread(self._assign_networks, dict.fromkeys(self._ports, "peers"))
 
+    def _is_partitioned(self) -> bool:
+        return any(network != "peers" for network in self._read_assignment().values())
+
     def _read_assignment(self) -> dict[str, str]:
         """Return the peer network of each server that has a container; "" if it is isolated."""
         assignment = {}

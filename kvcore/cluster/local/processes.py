@@ -130,6 +130,9 @@ class ProcessCluster(LocalCluster):
         """Heal the partition. Connections that lost data are reopened."""
         self._fleet.heal()
 
+    def _is_partitioned(self) -> bool:
+        return any(self._fleet.cut_from(server.name) for server in self.servers)
+
     def _collect_client_addresses(self) -> dict[str, list[str]]:
         """Return the local socket addresses of the named clients, by name."""
         addresses: dict[str, list[str]] = {}

@@ -9,6 +9,7 @@ from nats.js.errors import NotFoundError
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.buckets import fetch_stream_info
 from kvcore.cluster.replicas import connect_briefly
+from kvcore.lab.diagrams.servers import require_cluster
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, StripOperation, log_strip
 
@@ -51,6 +52,7 @@ async def stream(
     Example:
         >>> await stream(cluster, "flags")
     """
+    require_cluster(cluster, "stream")
     async with connect_briefly(cluster) as client:
         entries = await read_stream(client.jetstream(), bucket, sizes=sizes)
         marks = await _fetch_position(client.jetstream(), bucket, consumer) if consumer else {}

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.frames import decode_text
-from kvcore.lab.diagrams.servers import group_name, require_simulated
+from kvcore.lab.diagrams.servers import group_name, require_cluster, require_simulated
 from kvcore.node.node import Node
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry, EntryKind
@@ -88,6 +88,8 @@ def _label_entry(entry: Entry) -> LogEntry:
 
 def _list_replica_logs(cluster: SimulatedCluster, bucket: str) -> list[ServerLog]:
     rows = [row for row in group_logs(cluster, bucket) if row.entries or row.term]
+    if len(rows) < 2 and not any(view.role for view in cluster.views(bucket)):
+        raise ValueError(f"There is no replicated bucket {bucket!r}.")
     if len(rows) < 2:
         raise ValueError(f"{bucket!r} has only one replica. Draw it with stream().")
     return rows
@@ -143,6 +145,7 @@ def overview(cluster: BaseCluster, bucket: str, *, title: str = "") -> Picture:
     Example:
         >>> overview(cluster, "flags")
     """
+    require_cluster(cluster, "overview")
     clients = [client for client in cluster.clients if client.is_connected]
     url = clients[-1].connected_url if clients else None
     address = url and (url.hostname, url.port)

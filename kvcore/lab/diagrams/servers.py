@@ -14,14 +14,22 @@ from kvcore.viz.servercard import RoleLabel, ServerState, state_cards
 _last_seen: dict[str, ServerState] = {}  # shown while a server is down
 
 
+def require_cluster(cluster: object, function: str) -> None:
+    """Raise TypeError unless the first argument of `function` is a cluster."""
+    if not isinstance(cluster, BaseCluster):
+        raise TypeError(f"{function}() expects a cluster, not {cluster!r}.")
+
+
 def require_simulated(cluster: BaseCluster, bucket: str, function: str) -> SimulatedCluster:
     """Return the cluster, or raise an error that says why `function` cannot draw the bucket."""
+    require_cluster(cluster, function)
     if not isinstance(cluster, SimulatedCluster):
         raise NotSupportedError(f"{function}() reads the simulator's trace. Use Cluster.sim().")
     if not bucket:
         raise ValueError(f'Name the bucket, as in {function}(cluster, "flags").')
     groups = (record.fields.get("group") for record in cluster.simulation.records)
-    if not cluster.views(bucket) and group_name(bucket) not in groups:  # its servers may be down
+    is_absent = not cluster.views(bucket) or cluster.lacks_bucket(bucket)
+    if is_absent and group_name(bucket) not in groups:  # a deleted bucket still has a trace
         raise ValueError(f"There is no bucket {bucket!r}.")
     return cluster
 

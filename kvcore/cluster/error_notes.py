@@ -1,0 +1,125 @@
+"""Explain common slips in a notebook in one line. Code that catches an error sees it unchanged."""
+
+import atexit
+import gc
+import inspect
+import re
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from traceback import format_exception_only, walk_tb
+from types import CoroutineType
+from typing import Any
+
+from nats import errors
+from nats.js import errors as js_errors
+
+from kvcore.cluster.recording_client import RecordingClient
+from kvcore.cluster.replicas import StreamNotFoundError
+
+EXPLAINED_ERRORS = (TypeError, ValueError, AttributeError, KeyError, StreamNotFoundError)
+_MISSING_AWAIT = "is a coroutine, which has not run. Is an `await` missing?"
+_NAME_IN_USE = 10058
+_TOO_FEW_SERVERS = (10005, 10074)  # no suitable peers; replicas on a standalone server
+_UNAVAILABLE = (
+    errors.TimeoutError,
+    errors.NoRespondersError,
+    errors.NoServersError,
+    js_errors.NoStreamResponseError,
+    js_errors.ServiceUnavailableError,
+)
+
+# Python warns about an unawaited coroutine when it is freed, which would blame a later cell.
+_unawaited: list[Any] = []
+
+
+def explain_error(error: BaseException) -> str:
+    """Return a line of context for an error, or "" if there is nothing to add."""
+    if _mentions_coroutine(error):
+        return f"That value {_MISSING_AWAIT}"
+    if isinstance(error, TypeError):
+        return _explain_argument_type(error)
+    if isinstance(error, js_errors.BucketNotFoundError | StreamNotFoundError):
+        buckets = _find_variables(error, "bucket")
+        return f"The server reports no bucket {buckets[0]!r}." if buckets else ""
+    return _explain_nats_error(error).strip()
+
+
+def _mentions_coroutine(error: BaseException) -> bool:
+    text = "".join(format_exception_only(error))  # unlike str(), this cannot raise
+    return bool(re.search(r"'coroutine'|<coroutine object|coroutine\.__format__", text))
+
+
+def _explain_argument_type(error: TypeError) -> str:
+    for key in _find_variables(error, "key", "nats.js.kv"):
+        if not isinstance(key, str):
+            return f"The key must be a str, not {type(key).__name__}."
+    for payload in _find_variables(error, "payload"):
+        if not isinstance(payload, bytes | bytearray | memoryview):
+            kind = type(payload).__name__
+            return f'The value must be bytes, not {kind}. Write b"text" or str(value).encode().'
+    return ""
+
+
+def _explain_nats_error(error: BaseException) -> str:
+    code = getattr(error, "err_code", None)
+    if code == _NAME_IN_USE:
+        return "To try other settings, choose another name or open a new cluster."
+    if code in _TOO_FEW_SERVERS and not re.search("storage|tag", str(error)):
+        return f"Each replica needs its own server. {_describe_cluster(error)}"
+    if isinstance(error, errors.ConnectionClosedError):
+        return f"This client will not reconnect, so connect a new one. {_describe_cluster(error)}"
+    return _describe_cluster(error) if isinstance(error, _UNAVAILABLE) else ""
+
+
+def _describe_cluster(error: BaseException) -> str:
+    """Describe the cluster of the client that failed, which may not be the current cluster."""
+    for receiver in _find_variables(error, "self"):
+        client = getattr(receiver, "_nc", receiver)
+        if isinstance(client, RecordingClient):
+            with suppress(OSError):  # Docker may be unreachable
+                return client.describe_cluster()
+    return ""
+
+
+def _find_variables(
+    error: BaseException, name: str, modules: str | tuple[str, ...] = ("nats.", "kvcore.cluster.")
+) -> list[object]:
+    """Return the values of a local variable in the traceback's frames that belong to `modules`."""
+    return [
+        frame.f_locals[name]
+        for frame, _ in walk_tb(error.__traceback__)
+        if frame.f_globals.get("__name__", "").startswith(modules) and name in frame.f_locals
+    ]
+
+
+def report_unawaited(namespace: dict[str, object], result: Any) -> None:
+    """Warn once about a coroutine that a cell returned or assigned, because Python does not."""
+    if result is None:
+        return
+    if result.error_in_exec and _mentions_coroutine(result.error_in_exec):
+        silence_unawaited()  # the error's note has reported it
+    values = {f"`{name}`": value for name, value in namespace.items() if not name.startswith("_")}
+    for label, value in (values | {"The cell's result": result.result}).items():
+        if _select_unstarted([value]) and value not in _unawaited:
+            _unawaited.append(value)
+            sys.stderr.write(f"{label} {_MISSING_AWAIT}\n")
+
+
+def silence_unawaited() -> None:
+    """Prevent "never awaited" warnings about existing coroutines, which remain usable."""
+    _unawaited[:] = _select_unstarted(gc.get_objects())
+
+
+def _select_unstarted(values: Iterable[object]) -> list[Any]:
+    return [
+        value
+        for value in values
+        if type(value) is CoroutineType and inspect.getcoroutinestate(value) == inspect.CORO_CREATED
+    ]
+
+
+@atexit.register
+def _close_unawaited() -> None:
+    for coroutine in _select_unstarted(_unawaited):
+        coroutine.close()
