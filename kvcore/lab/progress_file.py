@@ -98,14 +98,15 @@ def all_exercises() -> dict[str, ExerciseProgress]:
     }
 
 
-def add_attempt(exercise_id: str, *, passed: bool) -> None:
-    """Count an attempt, and record the time if it is the first pass."""
+def add_attempt(exercise_id: str, *, passed: bool, repeats: tuple[str, ...] = ()) -> None:
+    """Count an attempt, and record the time of a first pass, also for the steps it `repeats`."""
     data = _load()
-    state = _parse_exercise(_get_section(data, "exercises").get(exercise_id))
-    state.attempts += 1
-    if passed and not state.passed:
-        state.passed = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    _get_section(data, "exercises")[exercise_id] = asdict(state)
+    for name in (*repeats, exercise_id) if passed else (exercise_id,):
+        state = _parse_exercise(_get_section(data, "exercises").get(name))
+        state.attempts += name == exercise_id
+        if passed and not state.passed:
+            state.passed = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        _get_section(data, "exercises")[name] = asdict(state)
     data["latest"] = exercise_id
     _save(data)
 

@@ -5,6 +5,8 @@ import re
 import pytest
 
 from kvcore.lab import check, hint, progress, progress_file
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise import get
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.lessons import MANIFEST
 
@@ -175,3 +177,16 @@ def test_progress_counts_by_part(file, capsys):
     assert re.fullmatch(rf"Part I: .* 1 of {total}", first)
     assert re.fullmatch(r"Part II: .* 0 of \d+ +08a", second)
     assert len(others) == 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("steps", ["b1a b1b", "b3a b3b b3c", "b4a b4b b4c"])
+def test_pass_counts_for_the_steps_that_the_check_repeats(file, steps):
+    *earlier, last = steps.split()
+    progress_file.add_attempt(earlier[0], passed=False)
+    assert not check(last, None)
+    assert not progress_file.exercise(earlier[0]).passed
+    assert check(last, *right_answers(last)[0].ordered(get(last).names))
+    assert all(progress_file.exercise(step).passed for step in earlier)
+    assert progress_file.exercise(earlier[0]).attempts == 1
+    assert progress_file.latest_attempt() == last

@@ -30,6 +30,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Literal, TypeAlias
 
+from kvcore.cluster.error_notes import silence_unawaited
 from kvcore.cluster.notebook import running_ipython
 from kvcore.custom_code import from_numpy
 from kvcore.lab import panels, progress_file
@@ -77,6 +78,7 @@ class Exercise(FrozenStruct):
     seeds: int = 8
     compare: str = ""
     distractors: tuple[tuple[object, str], ...] = ()  # likely wrong answers, each with its hint key
+    repeats: tuple[str, ...] = ()  # earlier exercises whose whole check this one includes
 
     def __post_init__(self) -> None:
         assert re.fullmatch(r"[\dbx]\d[a-z]", self.id), self.id
@@ -112,11 +114,14 @@ def exercise(
     wrong: Mapping[str, str] | None = None,
     seeds: int = 8,
     compare: str = "",
+    repeats: tuple[str, ...] = (),
 ) -> Callable[[Check], Exercise]:
     """Turn a check function into an `Exercise`. `wrong` maps each known mistake to its hint."""
 
     def decorate(function: Check) -> Exercise:
-        return Exercise(exercise_id, kind, names, hints, function, wrong or {}, seeds, compare)
+        return Exercise(
+            exercise_id, kind, names, hints, function, wrong or {}, seeds, compare, repeats=repeats
+        )
 
     return decorate
 
@@ -155,6 +160,8 @@ def grade(
                 return rejection.to_verdict(cases.current_seed)
 
     outcome = sandbox.run(run_check, answers, timeout_factor=timeout_factor)
+    if running_ipython() is not None:
+        silence_unawaited()
     if isinstance(outcome, sandbox.Failure) and outcome.kind == "busy":
         count = "" if len(cases) == task.seeds else f", seeds={len(cases)}"
         factor = 3 * timeout_factor
@@ -250,7 +257,9 @@ def check(
     if seed is None:
         _graded_answers[exercise_id] = (answers, result)
         if result.verdict.status is not VerdictStatus.NOT_ATTEMPTED:
-            progress_file.add_attempt(exercise_id, passed=bool(result))
+            progress_file.add_attempt(
+                exercise_id, passed=bool(result), repeats=get(exercise_id).repeats
+            )
     if result.hint_text:
         progress_file.save_hint(exercise_id, 1)
     show_verdict(result)

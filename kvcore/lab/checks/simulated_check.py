@@ -87,5 +87,8 @@ async def call_answer(
     async with asyncio.timeout(seconds):
         value = function(*arguments)
         if inspect.iscoroutine(value):
-            return from_numpy(await sandbox.await_limited(value))
+            value = await sandbox.await_limited(value)
+            if inspect.iscoroutine(value):
+                value.close()  # the verdict reports the missing `await`
+            return from_numpy(value)
         return from_numpy(await value if inspect.isawaitable(value) else value)

@@ -22,6 +22,7 @@ LARGE_REVISION = 1100  # Python caches the integers up to 256, and up to 1024 si
     "b1b",
     names=("Store",),
     seeds=8,
+    repeats=("b1a",),
     hints=(
         "The writer passes the revision of this key that it last read. When is its put still safe?",
         "Look up the key's last revision, 0 if it was never put. If `expected` is neither None nor that, raise WrongRevision with the last one, before anything is stored.",

@@ -23,6 +23,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
     "b3b",
     names=("Replication",),
     seeds=3,
+    repeats=("b3a",),
     hints=(
         "Once a put is acked, which servers can be destroyed without losing it?",
         "on_append_reply records the follower's progress in match[follower]. Set `commit` to the highest index that a majority has, including the leader. A follower adopts the leader's commit index, up to its last matching entry.",

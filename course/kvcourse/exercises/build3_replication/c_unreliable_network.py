@@ -24,6 +24,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
     "b3c",
     names=("Replication",),
     seeds=8,
+    repeats=("b3a", "b3b"),
     hints=(
         "The leader doesn't know whether a message has arrived. What does it know for certain, and from whom?",
         "A follower rejects entries that would leave a gap: is_success=False, with its last index. The leader resumes from there. The match index never decreases, and advances only on the follower's replies.",

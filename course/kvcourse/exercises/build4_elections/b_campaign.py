@@ -27,6 +27,7 @@ ERROR_HINTS = {"deadline()": "timer_not_reset"}
     "b4b",
     names=("Elections",),
     seeds=3,
+    repeats=("b4a",),
     hints=(
         "Your election timer has expired. In which term do you campaign, whose vote do you get first, and when have you won?",
         "on_timeout: increment the term, vote for yourself, and request the other votes. on_vote_reply: record who granted a vote in this term, and call self.become_leader(now) once you have a majority.",

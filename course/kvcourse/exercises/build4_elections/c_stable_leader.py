@@ -33,6 +33,7 @@ ERROR_HINTS = {"deadline()": "timer_not_reset", "both lead": "elects_two_leaders
     "b4c",
     names=("Elections",),
     seeds=8,
+    repeats=("b4a", "b4b"),
     hints=(
         "Two servers time out together, and each votes for itself. What must be different when they try again?",
         "Draw a new timeout from self.rng on every call. It must be much longer than the heartbeat interval (50 ms) and network latency, but short enough for a quick failover.",
