@@ -203,7 +203,7 @@ def test_timeline_shows_terms_partition_votes_and_truncation(timeline):
     rows = {row[1:] for row in picture.table.rows}
     assert ("n1", "append #2 a=2", "n3", "n/a", "lost") in rows
     assert ("n1", "leads in term 1", "", "60.00 ms", "") in rows
-    assert ("A", "put a=2 ?", "n1", "never", "unknown") in rows
+    assert ("A", "put a=2 ?", "n1", "n/a", "unknown") in rows
     assert list(picture.table.rows) == sorted(
         picture.table.rows, key=lambda row: float(row[0].split()[0])
     )
