@@ -87,6 +87,8 @@ SUBJECT_SEQUENCE_MISSING = ApiError(
 )
 MESSAGE_TOO_LARGE = ApiError(400, 10054, "message size exceeds maximum allowed")
 HEADER_TOO_LARGE = ApiError(400, 10097, "header size exceeds maximum allowed of 64k")
+SUBJECT_UNCOMMITTED = ApiError(400, 10164, "wrong last sequence")
+MSG_ID_UNCOMMITTED = ApiError(409, 10158, "duplicate message id is in process")
 TTL_DISABLED = ApiError(400, 10166, "per-message TTL is disabled")
 TTL_INVALID = ApiError(400, 10165, "invalid per-message TTL")
 ROLLUP_DENIED = ApiError(500, 10111, "rollup not permitted")

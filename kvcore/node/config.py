@@ -108,6 +108,9 @@ class NodeConfig(FrozenStruct):
     engines: tuple[str, ...] = ("file",)  # for file streams; the first is the default
     balances_direct_gets: bool = False  # a random replica serves each one, as in nats-server
     forgets_memory_streams: bool = False  # a standalone server deletes them when it restarts
+    prechecks_writes: bool = False  # the leader rejects conflicts with uncommitted writes
+    skips_read_index: bool = False  # the leader serves gets without confirming that it still leads
+    is_silent_during_failover: bool = False  # API requests for a crashed leader get no reply
     tags: tuple[str, ...] = ()
     store_dir: str = ""  # for reports only, as are the next two
     http_host: str = ""

@@ -243,7 +243,15 @@ class Node:
         catalog = LeaderlessCatalog(self.replicas, view)
         replica_api = Api(self.config.identity, catalog, self.rng, self._boundary)
         leaderless = LeaderlessApi(
-            clock, timers, self.broker, self.replies, view, self.api, replica_api, self.requests
+            clock,
+            timers,
+            self.broker,
+            self.replies,
+            view,
+            self.api,
+            replica_api,
+            self.requests,
+            is_silent_during_failover=self.config.is_silent_during_failover,
         )
         return Membership(
             clock,

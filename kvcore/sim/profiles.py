@@ -19,6 +19,9 @@ class ServerProfile(FrozenStruct):
     timers: RaftTimers = RaftTimers()
     balances_direct_gets: bool = False
     forgets_memory_streams: bool = False
+    prechecks_writes: bool = False
+    skips_read_index: bool = False
+    is_silent_during_failover: bool = False
     startup_timeout: Nanos = 5 * SECOND_NS  # for a new cluster's first election
 
 
@@ -29,6 +32,9 @@ _PROFILES = {
         timers=replace(NATS_TIMERS, campaigns_on_disconnect=False),
         balances_direct_gets=True,
         forgets_memory_streams=True,
+        prechecks_writes=True,
+        skips_read_index=True,
+        is_silent_during_failover=True,
         startup_timeout=3 * NATS_TIMERS.election_max,  # allows for two split votes
     ),
 }

@@ -175,6 +175,9 @@ class Simulation:
             cluster=cluster,
             balances_direct_gets=self._profile.balances_direct_gets,
             forgets_memory_streams=self._profile.forgets_memory_streams,
+            prechecks_writes=self._profile.prechecks_writes,
+            skips_read_index=self._profile.skips_read_index,
+            is_silent_during_failover=self._profile.is_silent_during_failover,
             consensus=settings["consensus"],
             store=settings["store"],
         )

@@ -225,20 +225,21 @@ class Scenario:
         if name in ("step-down", "clock", "drift", "slow-links") or name.endswith("disk"):
             self._monitor.timeline.record("fault", server, name)  # the trace reports the others
 
-    def history(self, bucket: str, direct_gets: bool = False) -> History:
+    def history(self, bucket: str, stale_gets: bool = False) -> History:
         """Return the key-value requests of all clients so far, with their outcomes.
 
         Args:
             bucket: The bucket's name.
-            direct_gets: Include direct gets, which NATS allows to be stale.
+            stale_gets: Include the gets that may be stale by design: direct gets, and all gets
+                in a cluster with `like="nats"`.
 
         Example:
             >>> sim.history("locks").to_frame()
         """
-        return wire_history.derive_history(self.simulation, bucket, direct_gets=direct_gets)
+        return wire_history.derive_history(self.simulation, bucket, stale_gets=stale_gets)
 
-    def assert_linearizable(self, bucket: str, direct_gets: bool = False) -> None:
-        """Fail unless `history(bucket, direct_gets)` is linearizable.
+    def assert_linearizable(self, bucket: str, stale_gets: bool = False) -> None:
+        """Fail unless `history(bucket, stale_gets)` is linearizable.
 
         This checks what the bucket returned, not what the application did with it. It allows for
         timeouts, late writes, TTLs and purges. Watches and rejected requests are not checked.
@@ -248,7 +249,7 @@ class Scenario:
             UndecidableHistoryError: No operation succeeded, the search gave up, or the checker
                 does not model a change, such as deleting and recreating the bucket.
         """
-        wire_history.assert_linearizable(self.simulation, bucket, direct_gets=direct_gets)
+        wire_history.assert_linearizable(self.simulation, bucket, stale_gets=stale_gets)
 
     def check_faults_ran(self) -> None:
         """Fail if `inject_faults` was never awaited. `run_scenario` calls this after the test."""

@@ -31,13 +31,14 @@ class UndecidableHistoryError(Exception):
     """The recorded traffic can neither prove nor disprove linearizability."""
 
 
-def derive_history(simulation: Simulation, bucket: str, *, direct_gets: bool = False) -> History:
+def derive_history(simulation: Simulation, bucket: str, *, stale_gets: bool = False) -> History:
     """Return the operations of all clients on a bucket so far, ordered by start time.
 
     Args:
         simulation: The simulation that recorded the traffic.
         bucket: The bucket's name.
-        direct_gets: Include direct gets, which NATS allows to be stale.
+        stale_gets: Include the gets that may be stale by design: direct gets, and all gets
+            in a cluster with `like="nats"`.
 
     Raises:
         UndecidableHistoryError: The recording has exceeded its size limits.
@@ -45,7 +46,7 @@ def derive_history(simulation: Simulation, bucket: str, *, direct_gets: bool = F
     traffic = _BucketTraffic(simulation, bucket)
     history = History()
     for exchange, request in traffic.requests:
-        if direct_gets or not exchange.subject.startswith("$JS.API.DIRECT."):
+        if stale_gets or request.op != "get" or not _may_be_stale(simulation, exchange):
             operation = _convert_request(len(history.operations), exchange, request)
             if operation.is_write:
                 operation = replace(operation, expires=traffic.find_expiry(exchange))
@@ -53,8 +54,15 @@ def derive_history(simulation: Simulation, bucket: str, *, direct_gets: bool = F
     return history
 
 
+def _may_be_stale(simulation: Simulation, get: Exchange) -> bool:
+    configs = (host.config for host in simulation.hosts.values())
+    return get.subject.startswith("$JS.API.DIRECT.") or any(
+        config.cluster is not None and config.skips_read_index for config in configs
+    )
+
+
 def assert_linearizable(
-    simulation: Simulation, bucket: str, *, direct_gets: bool = False, steps: int = STEPS_COUNT
+    simulation: Simulation, bucket: str, *, stale_gets: bool = False, steps: int = STEPS_COUNT
 ) -> None:
     """Check the history from `derive_history`, giving up after `steps` search steps.
 
@@ -63,7 +71,7 @@ def assert_linearizable(
         UndecidableHistoryError: No operation succeeded, the search gave up, or the bucket was used
             in a way that the checker does not model.
     """
-    history = derive_history(simulation, bucket, direct_gets=direct_gets)
+    history = derive_history(simulation, bucket, stale_gets=stale_gets)
     prefix = f"Cannot check bucket {bucket!r} for linearizability"
     if not history.count("ok"):
         raise UndecidableHistoryError(f"{prefix}: no operation on it has succeeded.")

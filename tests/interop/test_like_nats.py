@@ -2,12 +2,10 @@
 
 import asyncio
 import json
-from contextlib import suppress
 from functools import partial
 from random import Random
 
 import pytest
-from nats.errors import Error as NatsError
 from nats.errors import NoRespondersError
 from nats.js.errors import APIError, NotFoundError
 
@@ -15,11 +13,12 @@ from kvcore.cluster.api import Cluster
 from kvcore.cluster.simulated import run_isolated
 from tests.interop.client_view import either, recorded
 from tests.support.client_view import FAULTS, outcome
+from tests.support.polling import poll
 from tests.support.wait import HANG_S
 
 SERVERS = ("n1", "n2", "n3")
+EXPECTED = "Nats-Expected-Last-Subject-Sequence"
 DIRECT_GET = "$JS.API.DIRECT.GET.KV_b.$KV.b.k"
-POLL_SECONDS = 0.1
 
 
 def run_simulated(scenario, servers=3):
@@ -43,16 +42,6 @@ on_both = pytest.mark.parametrize(
         ),
     ],
 )
-
-
-async def poll(request, until=bool):
-    """Repeat a request until it succeeds with a result that `until` accepts."""
-    async with asyncio.timeout(HANG_S):
-        while True:
-            with suppress(NatsError, RuntimeError):
-                if until(result := await request()):
-                    return result
-            await asyncio.sleep(POLL_SECONDS)
 
 
 async def open_jetstream(cluster, server):
@@ -195,19 +184,37 @@ def test_standalone_restart_deletes_memory_buckets(run):
 
 
 @on_both
-def test_only_nats_server_returns_10164_for_concurrent_compare_and_set(run):
+def test_leader_without_a_majority_rejects_conflicts_and_serves_gets(run):
     async def scenario(cluster):
         js = await create_bucket(cluster)
-        headers = {"Nats-Expected-Last-Subject-Sequence": str(await put(js, "$KV.b.k"))}
-        await apply_to(cluster.pause, "n2", "n3")  # keeps the first update uncommitted
-        update = partial(js.publish, "$KV.b.k", headers=headers, timeout=HANG_S)
-        first, second = asyncio.create_task(update()), asyncio.create_task(update())
-        await asyncio.wait([second], timeout=3)  # the simulator replies only after the commit
+        client = await cluster.connect(server="n1")
+        current = {EXPECTED: str(await put(js, "$KV.b.k", b"old"))}
+        message_id = {"Nats-Msg-Id": "first"}
+        js = client.jetstream(timeout=HANG_S)
+
+        async def find_error_code(key, headers):
+            with pytest.raises(APIError) as raised:
+                await js.publish(f"$KV.b.{key}", headers=headers)
+            return raised.value.code, raised.value.err_code
+
+        await apply_to(cluster.pause, "n2", "n3")
+        await client.publish("$KV.b.k", b"new", headers=message_id)
+        await client.publish("$KV.b.created", headers={EXPECTED: "0"})
+        assert await find_error_code("k", current) == (400, 10164)
+        assert await find_error_code("created", {EXPECTED: "0"}) == (400, 10164)
+        assert await find_error_code("x", current | {f"{EXPECTED}-Subject": "$KV.b.k"}) == (
+            400,
+            10164,
+        )
+        assert await find_error_code("x", current) == (400, 10071)
+        assert await find_error_code("x", message_id) == (409, 10158)
+        assert await find_error_code("k", current | message_id) == (409, 10158)
+        assert (await js.get_last_msg("KV_b", "$KV.b.k")).data == b"old"
+
         await apply_to(cluster.resume, "n2", "n3")
-        await first
-        with pytest.raises(APIError) as raised:
-            await second
-        assert raised.value.err_code == (10164 if run is run_on_nats else 10071)
+        await put(js, "$KV.b.probe")
+        assert await find_error_code("k", current) == (400, 10071)
+        assert (await js.publish("$KV.b.k", headers=message_id)).duplicate
 
     run(scenario)
 
@@ -231,20 +238,11 @@ async def classify_reply(client, subject, payload, success):
     return success if reply.data == b"old" else outcome(json.loads(reply.data), success)
 
 
-# The simulator's outcomes, where they are not nats-server's.
-DIFFERENCES = {
-    "A early": {"STREAM.MSG.GET": "timeout"},
-    "C early": {"STREAM.MSG.GET": "timeout"},
-    "D early": {"STREAM.MSG.GET": "10008", "STREAM.NAMES": "10008"},
-    "E early": {"STREAM.MSG.GET": "10008", "STREAM.NAMES": "10008"},
-}
-
-
 @pytest.mark.parametrize(("phase", "delay"), [("early", 0.1), ("late", 20)])
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.letter)
 def test_replies_during_outages_match_the_nats_server_recording(fault, phase, delay):
     row = f"{fault.letter} {phase}"
-    expected = recorded("nats-server")[row] | DIFFERENCES.get(row, {})
+    expected = recorded("nats-server")[row]
 
     async def scenario(cluster):
         await create_bucket(cluster)

@@ -1,12 +1,16 @@
 """`like="nats"` on the simulator. tests/interop/test_like_nats.py compares it with nats-server."""
 
 import asyncio
+from functools import partial
 from random import Random
 
 import pytest
+from msgspec.structs import replace
+from nats.js.errors import APIError, ServiceUnavailableError
 
 from kvcore.cluster.api import Cluster
 from kvcore.cluster.simulated import run_isolated
+from kvcore.jetstream.stream.kvcore_store import KvcoreStore
 from kvcore.lab import run
 from kvcore.sim.faults.nemesis import Nemesis, schedule
 from kvcore.sim.faults.workload import Workload, WorkloadConfig
@@ -77,6 +81,71 @@ def test_healthy_cluster_serves_stale_reads_only_like_nats(like):
     assert bool(run_isolated(count_stale_reads, seed=1, servers=3, like=like)) == (like == "nats")
 
 
+@pytest.mark.parametrize(
+    ("options", "replicas", "code"),
+    [
+        ({"like": "nats"}, 3, 10164),
+        ({"like": "nats"}, 1, 10071),
+        ({"like": "nats", "store": KvcoreStore}, 3, 10071),
+        ({"like": "kvcore"}, 3, 10071),
+    ],
+)
+def test_error_code_of_concurrent_compare_and_set(options, replicas, code):
+    async def race(cluster):
+        js = (await cluster.connect()).jetstream()
+        await js.create_key_value(bucket="b", replicas=replicas)
+        headers = {"Nats-Expected-Last-Subject-Sequence": "0"}
+        with pytest.raises(APIError) as raised:
+            await asyncio.gather(*(js.publish("$KV.b.k", headers=headers) for _ in range(2)))
+        return raised.value.err_code
+
+    assert run_isolated(race, seed=1, servers=3, **options) == code
+
+
+def test_concurrent_repeats_of_a_committed_message_are_duplicates():
+    async def repeat(cluster):
+        await create_bucket(cluster)
+        js = (await cluster.connect()).jetstream()
+        publish = partial(js.publish, "$KV.b.k", headers={"Nats-Msg-Id": "a"})
+        await publish()
+        return await asyncio.gather(publish(), publish())
+
+    assert all(ack.duplicate for ack in run_isolated(repeat, seed=1, servers=3, like="nats"))
+
+
+def test_truncated_write_no_longer_causes_rejections():
+    async def scenario(cluster):
+        await create_bucket(cluster)
+        leader = await cluster.leader("b")
+        js = (await cluster.connect(server=leader)).jetstream()
+        headers = {"Nats-Expected-Last-Subject-Sequence": "0", "Nats-Msg-Id": "a"}
+        await cluster.partition([leader])
+        with pytest.raises(TimeoutError):
+            await js.publish("$KV.b.k", headers=headers, timeout=30)
+        await cluster.heal()
+        await asyncio.sleep(10)
+        await cluster.move_leader("b", leader)
+        assert not (await js.publish("$KV.b.k", headers=headers)).duplicate
+
+    run_isolated(scenario, seed=1, servers=3, like="nats")
+
+
+def test_server_without_a_replica_is_silent_only_while_a_failover_is_possible():
+    async def scenario(cluster):
+        await create_bucket(cluster)
+        replicas = [row.server for row in await cluster.replicas("b")]
+        bystander = next(server.name for server in cluster.servers if server.name not in replicas)
+        js = (await cluster.connect(server=bystander)).jetstream(timeout=1)
+        for error in (TimeoutError, ServiceUnavailableError):
+            await cluster.crash(await cluster.leader("b"))
+            await asyncio.sleep(0.1)
+            with pytest.raises(error):
+                await js.get_last_msg("KV_b", "$KV.b.k")
+            await asyncio.sleep(20)
+
+    run_isolated(scenario, seed=1, servers=5, like="nats")
+
+
 @pytest.mark.parametrize(("sync", "is_durable"), [(None, False), ("always", True)])
 def test_power_cut_loses_acknowledged_writes_unless_sync_is_overridden(sync, is_durable):
     async def count_survivors(cluster):
@@ -120,15 +189,26 @@ async def run_faults(simulation):
     return workload
 
 
+def ignore_gets(history):
+    history.operations = [
+        operation if operation.is_write else replace(operation, result="refused")
+        for operation in history.operations
+    ]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
-def test_no_acknowledged_write_is_lost_without_power_cuts(seed):
-    with Simulation(3, seed, like="nats") as simulation:
+@pytest.mark.parametrize("skips_read_index", [False, True])
+def test_no_acknowledged_write_is_lost_without_power_cuts(seed, skips_read_index):
+    configure = partial(replace, skips_read_index=skips_read_index)
+    with Simulation(3, seed, like="nats", configure=configure) as simulation:
         observer = watch_invariants(simulation)
         workload = simulation.run(run_faults(simulation))
+        if skips_read_index:
+            ignore_gets(workload.history)
         for host in simulation.hosts.values():
             log = read_bucket_entries(host, f"KV_{workload.settings.bucket}")
             assert not check_history(workload.history, log, kept=workload.settings.history_limit)
     assert observer.violation is None
-    assert workload.history.count("ok") > 50
+    assert workload.history.count("ok") > (25 if skips_read_index else 50)
     assert check_linearizability(workload.history).result == "valid"

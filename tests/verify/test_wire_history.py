@@ -2,9 +2,11 @@
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 from nats.errors import Error
 from nats.js.errors import KeyNotFoundError
 
@@ -72,8 +74,10 @@ async def run_clients_under_faults(simulation):
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 10))]
 )
-def test_correct_cluster_passes_under_faults(seed, ttl):
-    with Simulation(3, seed, like="nats") as simulation:
+@pytest.mark.parametrize("skips_read_index", [False, True])
+def test_correct_cluster_passes_under_faults(seed, ttl, skips_read_index):
+    configure = partial(replace, skips_read_index=skips_read_index)
+    with Simulation(3, seed, like="nats", configure=configure) as simulation:
         create_bucket(simulation, replicas=3, ttl=ttl)
         simulation.run(run_clients_under_faults(simulation))
         assert_linearizable(simulation, "b")
@@ -98,7 +102,42 @@ def test_detects_stale_direct_get_only_on_request():
                 simulation.run(stale_kv.get("k"))
         assert_linearizable(simulation, "b")
         with pytest.raises(AssertionError, match="reader get k"):
-            assert_linearizable(simulation, "b", direct_gets=True)
+            assert_linearizable(simulation, "b", stale_gets=True)
+
+
+def test_detects_stale_get_from_a_deposed_leader_only_on_request():
+    async def open_bucket(name, server):
+        urls = [url for url in simulation.urls if server in url]
+        return await (await simulation.connect(name=name, servers=urls)).jetstream().key_value("b")
+
+    async def read_from_deposed_leader():
+        leader = simulation.leader("KV_b")
+        reader = await open_bucket("reader", leader)
+        writer = await open_bucket("writer", min(simulation.hosts.keys() - {leader}))
+        await writer.put("k", b"old")
+        simulation.partition([leader])
+        while simulation.leader("KV_b") in (leader, "", None):
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(0.1)
+        await writer.put("k", b"new")
+        await asyncio.sleep(0.1)
+        return (await reader.get("k")).value
+
+    with Simulation(3, like="nats") as simulation:
+        create_bucket(simulation, replicas=3, direct=False)
+        assert simulation.run(read_from_deposed_leader()) == b"old"
+        assert_linearizable(simulation, "b")
+        with pytest.raises(AssertionError, match="reader get k"):
+            assert_linearizable(simulation, "b", stale_gets=True)
+
+
+@pytest.mark.parametrize(("servers", "like"), [(3, "kvcore"), (1, "nats")])
+def test_history_includes_gets_that_cannot_be_stale(servers, like):
+    with Simulation(servers, like=like) as simulation:
+        _, kv = create_bucket(simulation, replicas=servers, direct=False)
+        simulation.run(kv.put("k", b"v"))
+        simulation.run(kv.get("k"))
+        assert [op.kind for op in derive_history(simulation, "b").operations] == ["put", "get"]
 
 
 @pytest.mark.parametrize("ttl", [None, 60])

@@ -25,7 +25,7 @@ same command fail in the same way.
 `KvcoreStore` in `kvcore_store.py` implements this interface with kvcore's own state machine.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Protocol, TypeAlias
 
 from kvcore.custom_code import CustomCodeError, custom_code, from_numpy
@@ -97,6 +97,9 @@ class CustomStream(Stream):
         if type(revision) is not int:
             raise CustomCodeError(f"put({key!r}, …) returned {revision!r}, not a revision")
         return revision
+
+    def precheck(self, subject: str, header: bytes, proposals: Iterable[object]) -> None:
+        """Reject nothing, because the custom store decides every compare-and-set."""
 
     def _publish(self, command: Publish) -> Outcome:
         block = command.header

@@ -90,6 +90,28 @@ def check_compare_and_set(messages: Messages, subject: str, headers: HeaderMap) 
     return None
 
 
+def check_before_proposal(
+    messages: Messages,
+    uncommitted: list[tuple[str, bytes | None]],
+    subject: str,
+    headers: HeaderMap,
+) -> ApiError | None:
+    """Reject a message that depends on an uncommitted one, given as its subject and header block.
+
+    An outdated revision is rejected too. If it were proposed, it would block valid writes.
+    """
+    if msg_id := headers.get(publish_headers.MSG_ID):
+        blocks = (block for _, block in uncommitted if block and msg_id in block)
+        for other in map(publish_headers.read_headers, blocks):
+            if other.get(publish_headers.MSG_ID) == msg_id:
+                return errors.MSG_ID_UNCOMMITTED
+    if headers.get(publish_headers.EXPECTED_SUBJECT_SEQ):
+        compared = decode_value(headers.get(publish_headers.EXPECTED_SUBJECT, b"")) or subject
+        if any(written == compared for written, _ in uncommitted):
+            return errors.SUBJECT_UNCOMMITTED
+    return check_compare_and_set(messages, subject, headers)
+
+
 def check_after_dedup(
     config: StreamConfig, last_msg_id: str, command: Publish, headers: HeaderMap
 ) -> ApiError | None:

@@ -14,7 +14,7 @@ Storage holds the messages and a small state record. At startup, one scan of the
 the index, the counts, the message IDs and the expiry times.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeAlias, assert_never
 
 from msgspec import Struct
@@ -282,6 +282,15 @@ class Stream:
             self._settle_removed(outcome.removed)
         self._budget.used += self.messages.bytes - bytes_before
         return outcome
+
+    def precheck(self, subject: str, header: bytes, proposals: Iterable[object]) -> ApiError | None:
+        """Return the error that nats-server's leader sends instead of proposing a message."""
+        headers, stored_as = publish_headers.read_headers(header), self._transform_subject
+        msg_id = publish_headers.decode_value(headers.get(publish_headers.MSG_ID, b""))
+        if self._recent_ids.find(msg_id):
+            return None  # only `apply` knows whether the duplicate window has passed
+        writes = [(stored_as(p.subject), p.header) for p in proposals if isinstance(p, Publish)]
+        return publish.check_before_proposal(self.messages, writes, stored_as(subject), headers)
 
     def _publish(self, command: Publish) -> Outcome:
         if self._transform is not None:

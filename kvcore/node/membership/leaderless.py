@@ -20,6 +20,9 @@ server with a replica replies from local state without naming a leader, as nats-
 A request gets no reply if its server has not yet detected a partition, or if the leader steps down
 while the request is in flight. It can get two if it races with the stream's deletion, or if it is
 an info request to an unassigned leader that only the meta leader can't reach.
+
+With `is_silent_during_failover`, a request for a crashed leader gets no reply either until the
+election starts, as in nats-server.
 """
 
 from collections import deque
@@ -55,6 +58,8 @@ class LeaderlessApi:
         api: Api,
         replica_api: Api,
         requests: ApiRequests,
+        *,
+        is_silent_during_failover: bool,
     ) -> None:
         self._clock = clock
         self._timers = timers
@@ -64,6 +69,7 @@ class LeaderlessApi:
         self._api = api
         self._replica_api = replica_api
         self._requests = requests
+        self._is_silent_during_failover = is_silent_during_failover
         self._waiting: deque[tuple[Nanos, Publication, ApiRoute]] = deque()
         self._leader_subscriptions: list[InternalSubscription] = []
         for subject in self._api.subscriptions():
@@ -88,7 +94,7 @@ class LeaderlessApi:
         request = resolve_route(message.subject)
         if request is None:
             return
-        if request.scope is not Scope.STREAM or request.stream not in self._view.streams():
+        if not self._is_for_stream_leader(request):
             self._requests.handle(message)
         elif message.source is None and self._is_misrouted(message, request):
             unmarked = Publication(message.subject, message.reply, None, message.payload)
@@ -113,7 +119,7 @@ class LeaderlessApi:
         request = resolve_route(message.subject)
         if request is None or message.source is None:
             return
-        if request.scope is Scope.STREAM and request.stream in self._view.streams():
+        if self._is_for_stream_leader(request):
             is_served = self._has_serving_leader(request.stream)
         else:
             is_served = bool(self._view.meta_leader()) and self._broker.is_served(message.subject)
@@ -121,6 +127,9 @@ class LeaderlessApi:
             self._mark_if_unsure(message, request)
         else:
             self._defer_or_reject(message, request)
+
+    def _is_for_stream_leader(self, request: ApiRoute) -> bool:
+        return request.scope is Scope.STREAM and request.stream in self._view.streams()
 
     def _mark_if_unsure(self, message: Publication, request: ApiRoute) -> None:
         if request.scope is not Scope.STREAM:
@@ -138,10 +147,17 @@ class LeaderlessApi:
     def _defer_or_reject(self, message: Publication, request: ApiRoute) -> None:
         # Don't forward it: a new leader that is still unknown here would send a second reply.
         message.is_answered = True
+        if self._is_silent_during_failover and self._is_failing_over(request):
+            return
         if request.waits_for_leader and len(self._waiting) < limits.LEADERLESS_COUNT:
             self._defer_request(message, request)
         else:
             self._reply_unavailable(message, request)
+
+    def _is_failing_over(self, request: ApiRoute) -> bool:
+        if self._is_for_stream_leader(request):
+            return self._view.is_failing_over(request.stream)
+        return self._view.is_meta_failing_over()
 
     def _reply_unavailable(self, message: Publication, request: ApiRoute) -> None:
         if message.reply:

@@ -93,6 +93,10 @@ class LocalClusterView:
         """Return the meta leader's name, or "" if unknown."""
         return self._meta.group.leader
 
+    def is_meta_failing_over(self) -> bool:
+        """Return whether the meta leader has disconnected and the election timeout is running."""
+        return self._is_offline_leader(self._meta.group.leader)
+
     def meta_info(self) -> GroupInfo:
         """Return the meta group's status, excluding removed servers."""
         info = self.describe_group(self._meta.group, 0)
@@ -122,6 +126,20 @@ class LocalClusterView:
             latest = subscribed[-1] if subscribed else ""
             return "" if self.is_former_leader(latest, stream) else latest
         return replica.group.leader if replica.group.leader in subscribed else ""
+
+    def is_failing_over(self, stream: str) -> bool:
+        """Return whether a stream's leader has disconnected and the election timeout is running.
+
+        A server without a replica can't know. It assumes so if a minority of replicas is offline.
+        """
+        replica = self._replicas.get(stream)
+        if replica is not None:
+            return self._is_offline_leader(replica.group.leader)
+        peers = self.streams()[stream].peers
+        return 0 < sum(map(self._is_offline, peers)) < len(peers) / 2
+
+    def _is_offline_leader(self, leader: str) -> bool:
+        return bool(leader) and self._is_offline(leader)
 
     def is_former_leader(self, name: str, stream: str) -> bool:
         """Return whether a stream's subscriber is silent and has no assigned replica of it."""

@@ -345,7 +345,10 @@ class StreamReplica:
 
     def read(self, callback: Callable[[], None]) -> None:
         """Call `callback` once this server has confirmed that it is still leader (ReadIndex)."""
-        self.group.read(callback)
+        if self._config.skips_read_index:  # as in nats-server, so the read can be stale
+            callback()
+        else:
+            self.group.read(callback)
 
     def reserve_disk(self, payload_bytes: int) -> bool:
         """Reserve disk space for a message, and return whether the replicas can store it."""
@@ -353,9 +356,11 @@ class StreamReplica:
 
     def _on_publish(self, message: Publication) -> None:
         """Propose a published message to the Raft log, or reject it if the disk is full."""
+        if self._config.prechecks_writes and self._reject_conflict(message):
+            return
         if not self.reserve_disk(len(message.payload)):
             if message.reply:  # confirm leadership first: a newer leader may have stored it
-                self.read(lambda: self._reply_disk_full(message.reply))
+                self.group.read(lambda: self._reply_disk_full(message.reply))
             return
         self._append(
             Publish(
@@ -367,6 +372,15 @@ class StreamReplica:
                 not self.stream.has_capacity(),
             )
         )
+
+    def _reject_conflict(self, message: Publication) -> bool:
+        """Reject a message if nats-server would not propose it, and return whether it was."""
+        if not message.header or self.group.is_alone:
+            return False
+        error = self.stream.precheck(message.subject, message.header, self.group.proposals)
+        if error is not None and message.reply and not self.stream.config.no_ack:
+            self._broker.publish(message.reply, "", None, error.pub_ack(self.name))
+        return error is not None
 
     def _reply_disk_full(self, reply: str) -> None:
         self._broker.publish(reply, "", None, errors.DISK_FULL.pub_ack(self.name))
