@@ -1,4 +1,4 @@
-"""Code that reads a key's history copes with nats-py's empty results and endless waits."""
+"""Code that reads a key's history copes with empty or stale results and endless waits."""
 
 import asyncio
 import json
@@ -12,9 +12,10 @@ from nats.js.errors import NoKeysError
 
 from kvcore.cluster import run_isolated
 from kvcourse.exercises.lesson06_partitions.scenarios import entries_of, keys_of
+from kvcourse.exercises.lesson16_fleet.faults import lose_next_ack
 from tests.support.fleet_example import HOME, RELEASE
+from tests.support.safe_retries import NAMES, VALUE, load_retries
 
-VALUE = json.dumps(RELEASE).encode()
 CRASH_DELAYS = [step / 1000 for step in range(12)]  # seconds; they span all requests of a read
 
 
@@ -78,5 +79,34 @@ def test_operator_does_not_trust_an_empty_history(rollout):
         del kv.history
         await kv.delete("release")
         assert await fetch_latest(kv) == (RELEASE, revision + 1)
+
+    run_isolated(scenario, seed=1)
+
+
+@pytest.mark.parametrize("visible_count", [0, 1, 2])
+@pytest.mark.parametrize("name", NAMES)
+def test_retry_waits_until_the_history_shows_a_successor(name, visible_count, monkeypatch):
+    write = load_retries(monkeypatch)[name]
+
+    async def scenario(cluster):
+        js = (await cluster.connect()).jetstream(timeout=0.5)
+        kv = await js.create_key_value(bucket="fleet", history=5)
+        await kv.put("release", b"older")
+        revision = await kv.put("release", b"old")
+        stale = (await kv.history("release"))[:visible_count]
+        kv.history = AsyncMock(return_value=stale, side_effect=None if stale else NoKeysError)
+        running = asyncio.gather(lose_next_ack(kv), write(kv, revision=revision))
+        await asyncio.sleep(5)
+        del kv.history
+        assert (await asyncio.wait_for(running, 30))[1] == revision + 1
+
+    run_isolated(scenario, seed=1)
+
+
+def test_publish_reports_a_conflict_for_a_revision_of_a_deleted_bucket(rollout):
+    async def scenario(cluster):
+        kv = await (await cluster.connect()).jetstream().create_key_value(bucket="fleet")
+        await kv.put("release", b"first in the new bucket")
+        assert await asyncio.wait_for(rollout["publish"](kv, RELEASE, 7), 30) is None
 
     run_isolated(scenario, seed=1)

@@ -93,19 +93,27 @@ async def read_history(kv: KeyValue) -> list[KeyValue.Entry]:
 async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
     """Write a release with compare-and-set. Return its revision, or None on a conflict.
 
-    Retries until a server replies. Each release must be unique, because after a lost reply this
-    function searches the history for its own write. Raises ValueError for an invalid release.
+    Retries until the outcome is known. A rejection settles nothing until an entry follows
+    `revision`, because nats-server also rejects an update while another write is uncommitted.
+    Each release must be unique, so that this function can recognize its own write. Raises
+    ValueError for an invalid release.
     """
     if errors := validate_release(release):
         raise ValueError("; ".join(errors))
     value = json.dumps(release).encode()
+    may_be_stored = False
     while True:
-        with suppress(Error, TimeoutError):
-            try:
-                return await kv.update(KEY, value, last=revision)
-            except KeyWrongLastSequenceError:
-                own_writes = [entry for entry in await read_history(kv) if entry.value == value]
-                return own_writes[0].revision if own_writes else None
+        try:
+            return await kv.update(KEY, value, last=revision)
+        except KeyWrongLastSequenceError:
+            with suppress(Error, TimeoutError):
+                history = await read_history(kv)
+                if newer := [entry for entry in history if entry.revision > revision]:
+                    return newer[0].revision if newer[0].value == value else None
+                if history[-1].revision < revision and not may_be_stored:
+                    return None  # the bucket may have been recreated
+        except Error:
+            may_be_stored = True
         await asyncio.sleep(RETRY_SECONDS)
 
 

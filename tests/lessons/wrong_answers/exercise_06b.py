@@ -125,3 +125,27 @@ async def store_once_waits_forever(kv, key, value, revision):
     except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
         while value not in [entry.value for entry in await entries_of(kv, key)]:
             await asyncio.sleep(1)
+
+
+@wrong_answer(hint="trusts_rejection")
+async def store_once_trusts_rejection(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision)
+    except KeyWrongLastSequenceError:
+        return await _find_revision(kv, key, value)
+
+
+@wrong_answer(hint="trusts_rejection")
+async def store_once_reads_first_and_trusts_rejection(kv, key, value, revision):
+    stored = await _find_revision(kv, key, value)
+    return stored or await store_once_trusts_rejection(kv, key, value, revision)
+
+
+@wrong_answer(hint="never_returns")
+async def store_once_waits_for_a_successor_without_retrying(kv, key, value, revision):
+    try:
+        return await _retry_update(kv, key, value, revision)
+    except KeyWrongLastSequenceError:
+        while (await entries_of(kv, key))[-1].revision == revision:
+            await asyncio.sleep(1)
+        return await _find_revision(kv, key, value)

@@ -156,3 +156,21 @@ async def publish_parses_next_entry_after_timeout(kv, release, revision):
         except Error:
             has_timed_out = True
             await asyncio.sleep(0.2)
+
+
+@wrong_answer(hint="trusts_rejection")
+async def publish_assumes_a_successor(kv, release, revision):
+    value = _validate_and_encode(release)
+    try:
+        return await _retry_update(kv, value, revision)
+    except KeyWrongLastSequenceError:
+        newer = [e for e in await entries_of(kv, KEY) if e.revision > revision]
+        return newer[0].revision if newer[0].value == value else None
+
+
+@wrong_answer(hint="trusts_rejection")
+async def publish_returns_none_without_a_successor(kv, release, revision):
+    try:
+        return await publish_assumes_a_successor(kv, release, revision)
+    except IndexError:
+        return None

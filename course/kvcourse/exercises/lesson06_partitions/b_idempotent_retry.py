@@ -3,7 +3,8 @@
 Each seed partitions five servers in one of two ways: either the minority's entries are
 truncated, or the old leader is reelected and commits an update that had timed out. The
 learner's function runs on several keys from both sides, sometimes against a rival writer. Its
-results are compared with the final log.
+results are compared with the final log. A last scenario rejects its update as nats-server does,
+because of a write that is never committed.
 """
 
 import asyncio
@@ -33,9 +34,12 @@ from kvcore.verify.history import check_history
 from kvcourse.exercises.lesson06_partitions.scenarios import (
     BUCKET,
     HISTORY,
+    KEY,
     SERVERS_COUNT,
     PartitionScenario,
+    block_next_write,
     entries_of,
+    precheck_writes,
 )
 
 MAX_REQUESTS = 300
@@ -67,15 +71,16 @@ class StoreOnceCall(Struct):
     seeds=2,
     hints=(
         "Both a request and its retry may arrive. What would make the second one harmless?",
-        "Retry with the same revision: at most one such update can succeed. After a rejection, check whose value follows that revision. It may be yours.",
-        "In a loop, return update(key, value, last=revision). On TimeoutError or NoStreamResponseError, sleep 0.2 s and retry. On KeyWrongLastSequenceError, return your value's revision from entries_of(kv, key), or None.",
+        "Retry with the same revision: at most one such update can succeed. After a rejection, check whose value follows that revision. It may be yours, or there may be none yet.",
+        "In a loop, return update(key, value, last=revision). On KeyWrongLastSequenceError, take the first entry of entries_of(kv, key) after revision: return its revision if the value is yours, else None. If there is no such entry, or on TimeoutError or NoStreamResponseError, sleep 0.2 s and retry.",
     ),
     wrong={
         "unconditional_retry": "A put that timed out may still be stored, and a put is unconditional. What can it overwrite, and how often can your value end up in the log?",
         "retries_on_new_revision": "You retried with the latest revision. That entry may be your own late write, or another writer's value that you then overwrite.",
         "treats_timeout_as_failure": "A timeout means only that the client stopped waiting. What can the leader still do with the request?",
         "forgets_earlier_timeout": "'No response from stream' means that *this* request was not accepted. What about the earlier one that timed out?",
-        "overlooks_own_write": "The rejection means that the key was written after `revision`. Could that have been your own earlier request?",
+        "overlooks_own_write": "Another write to the key caused the rejection. Could that have been your own earlier request?",
+        "trusts_rejection": "Your update was rejected, but no entry follows `revision`. nats-server also rejects an update while another write to the key is uncommitted. If that write is truncated, what would a retry do?",
         "checks_only_newest": "Your value is not the newest one. Was it stored, and then replaced by another?",
         "assumes_success": "You returned a revision, but your value was never stored. Which reply confirmed the write?",
         "wrong_return_value": "Return the revision of your value as an int, or None.",
@@ -84,15 +89,26 @@ class StoreOnceCall(Struct):
         "no_backoff": "You sent hundreds of requests during the partition. How could you back off between attempts?",
         "never_returns": "The partition healed after a few seconds, but your call never returned. What ends your loop?",
     },
-    compare="One solution reads the history only after a rejection; the other reads it before every attempt. Both reuse the revision, which makes the retry idempotent.",
+    compare="One solution reads the history only after a rejection; the other reads it before every attempt. Both reuse the revision, which makes the retry idempotent, and return None only once another value follows it.",
 )
 def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Run one partition scenario per seed. Even seeds commit an update after its timeout."""
     calls = late = 0
+    seeds = list(seeds)
     for seed in seeds:
         result = in_simulation(_run_scenario, learner, seed=seed, servers=SERVERS_COUNT)
         calls, late = calls + result[0], late + result[1]
-    return passed(f"{calls} calls across partitions, {late} of them stored after a timeout")
+    for seed in seeds:
+        in_simulation(
+            _run_blocked_update,
+            learner,
+            seed=seed,
+            servers=SERVERS_COUNT,
+            configure=precheck_writes,
+        )
+    return passed(
+        f"{calls + len(seeds)} calls across partitions, {late} of them stored after a timeout"
+    )
 
 
 async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tuple[int, int]:
@@ -122,6 +138,17 @@ async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tup
     for call in calls:
         _check_call(scenario, call, log)
     return len(calls), sum(_is_late(call, log) for call in calls)
+
+
+async def _run_blocked_update(cluster: BaseCluster, store_once: Any, _seed: int) -> None:
+    scenario = await PartitionScenario.open(cluster)
+    kv = await scenario.connect("n1", timeout=TIMEOUT_SECONDS)
+    call = StoreOnceCall("n1", KEY, scenario.history.operations[-1].revision)
+    fault = asyncio.ensure_future(block_next_write(cluster, kv, BUCKET, KEY))
+    await _record_call(scenario, store_once, call, kv, 0)
+    await asyncio.wait([fault], timeout=CALL_SECONDS)
+    fault.cancel()  # it may still be waiting for a write
+    _check_call(scenario, call, await scenario.read_log())
 
 
 async def _isolate_leader(scenario: PartitionScenario, rival: KeyValue) -> None:
@@ -311,6 +338,8 @@ def _choose_hint_for_none(
     is_rejected = any("wrong last" in reply.answer for reply in answers)
     if not is_stored and later_entries and (has_read or is_rejected):
         return None
+    if is_rejected and not later_entries:
+        return "trusts_rejection"
     if has_read:
         return "checks_only_newest" if is_stored else "gives_up_early"
     if is_rejected:
@@ -348,23 +377,22 @@ async def store_once_read_after_rejection(kv, key, value, revision):
         try:
             return await kv.update(key, value, last=revision)
         except (NoAnswerError, NoStreamResponseError):
-            await asyncio.sleep(0.2)
+            pass
         except KeyWrongLastSequenceError:
-            revisions = [e.revision for e in await entries_of(kv, key) if e.value == value]
-            return revisions[0] if revisions else None
+            # Without a successor, the conflict is with an uncommitted write.
+            if newer := [e for e in await entries_of(kv, key) if e.revision > revision]:
+                return newer[0].revision if newer[0].value == value else None
+        await asyncio.sleep(0.2)
 
 
 @solution
 async def store_once_read_before_attempt(kv, key, value, revision):
     """Read the history before every attempt."""
     while True:
-        entries = await entries_of(kv, key)
-        for entry in entries:
-            if entry.value == value:
-                return entry.revision
-        if entries[-1].revision != revision:
-            return None
+        for entry in await entries_of(kv, key):
+            if entry.revision > revision:
+                return entry.revision if entry.value == value else None
         try:
             return await kv.update(key, value, last=revision)
         except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(1)  # not faster: each read leaves a consumer behind

@@ -6,13 +6,16 @@ from typing import TypeVar
 
 import nats.errors
 import nats.js.errors
+from msgspec.structs import replace
 from nats.js.errors import NoStreamResponseError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.limits import Nanos
+from kvcore.node.config import NodeConfig
 from kvcore.sim.faults.operations import BucketEntry, History
+from kvcore.sim.network.request_gate import RequestGate
 
 BUCKET, KEY, GROUP = "prices", "tea", "KV_prices"
 SERVERS_COUNT = 5
@@ -79,10 +82,41 @@ class PartitionScenario:
         return sorted(entries, key=lambda entry: entry.revision)
 
 
+def precheck_writes(config: NodeConfig) -> NodeConfig:
+    """Make a server reject updates like nats-server, but keep kvcore's fast elections."""
+    return replace(config, prechecks_writes=True)
+
+
+async def wait_for_write(gate: RequestGate, bucket: str) -> None:
+    """Forward requests until a write reaches the gate."""
+    while True:
+        await gate.wait_for_request()
+        if f"PUB $KV.{bucket}.".encode() in gate.head:
+            return
+        gate.deliver_next()
+
+
+async def block_next_write(cluster: BaseCluster, kv: KeyValue, bucket: str, key: str) -> None:
+    """Put an uncommitted write ahead of the client's next one, and let a new leader truncate it.
+
+    The servers need `precheck_writes`. n1 must lead the bucket and serve the client.
+    """
+    with RequestGate(kv._js._nc) as gate:
+        await wait_for_write(gate, bucket)
+        rival = await cluster.connect(server="n1")
+        await cluster.partition(["n1"])
+        await rival.publish(f"$KV.{bucket}.{key}", b"uncommitted")
+        await asyncio.sleep(0.01)
+    while await cluster.leader(bucket) in ("", "n1"):
+        await asyncio.sleep(_RETRY_SECONDS)
+    await asyncio.sleep(1)
+    await cluster.heal()
+
+
 async def entries_of(kv: KeyValue, key: str) -> list[KeyValue.Entry]:
     """Return a key's history, oldest first, retrying until the read succeeds.
 
-    The list is empty if the key was never written.
+    The list is empty if the key was never written. On nats-server, it can lack the latest entries.
     """
     return await _retry_listing(lambda: kv.history(key))
 

@@ -1,7 +1,8 @@
 """Exercise 16a: validate a release and publish it atomically with compare-and-set.
 
-The check calls the learner's function with invalid releases, concurrent writers, lost requests and
-lost acks. After each call, it compares the return value with the bucket's contents.
+The check calls the learner's function with invalid releases, concurrent writers, lost requests, lost
+acks and an uncommitted write. After each call, it compares the return value with the bucket's
+contents.
 """
 
 import asyncio
@@ -24,7 +25,12 @@ from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, log_strip
-from kvcourse.exercises.lesson06_partitions.scenarios import entries_of, keys_of
+from kvcourse.exercises.lesson06_partitions.scenarios import (
+    block_next_write,
+    entries_of,
+    keys_of,
+    precheck_writes,
+)
 from kvcourse.exercises.lesson16_fleet.faults import (
     generate_invalid_values,
     lose_next_ack,
@@ -95,6 +101,11 @@ async def _pause_server(fixture: PublishFixture) -> None:
     await fixture.cluster.resume("n1")
 
 
+async def _block_write(fixture: PublishFixture) -> None:
+    await block_next_write(fixture.cluster, fixture.kv, BUCKET, KEY)
+    await asyncio.sleep(1)  # n1 catches up
+
+
 class PublishCase(FrozenStruct):
     """One test of `publish`. Before the call, another operator makes `rival_write`, if any."""
 
@@ -128,6 +139,7 @@ CASES = (
         for kind in RIVAL_WRITES
     ),
 )
+BLOCKED_CASE = PublishCase("a write that never commits causes a rejection", _block_write)
 
 
 class PublishResult(FrozenStruct):
@@ -147,8 +159,8 @@ class PublishResult(FrozenStruct):
     seeds=2,
     hints=(
         "What can go wrong before the request, at the server, and on the way back?",
-        "Call find_problems(release) first. Then update one key with last=revision, which is safe to retry. If it is rejected, read the first entry after `revision`: it may be your own.",
-        "In a loop, return await kv.update(KEY, the JSON bytes, last=revision). On KeyWrongLastSequenceError, take the first entry of entries_of(kv, KEY) after revision: return its revision if the value is yours, else None. On any other Error, sleep and retry.",
+        "Call find_problems(release) first. Then update one key with last=revision, which is safe to retry. If it is rejected, read the first entry after `revision`: it may be your own, or there may be none yet.",
+        "In a loop, return await kv.update(KEY, the JSON bytes, last=revision). On KeyWrongLastSequenceError, take the first entry of entries_of(kv, KEY) after revision: return its revision if the value is yours, else None. If there is no such entry, or on any other Error, sleep and retry.",
     ),
     wrong={
         "publishes_invalid_release": "An invalid release was published to twenty services. What could have stopped it before the first request?",
@@ -157,6 +169,7 @@ class PublishResult(FrozenStruct):
         "overwrites_rival": "You overwrote another operator's release. Which revision did your request expect?",
         "unconditional_retry": "After a timeout, you retried without a condition. What happened to the first request?",
         "overlooks_own_write": "The release is stored, but you returned None. Whose write caused your retry to be rejected?",
+        "trusts_rejection": "Your update was rejected, but no entry follows `revision`. nats-server also rejects an update while another write to the key is uncommitted. If that write is truncated, what would a retry do?",
         "checks_only_newest": "Your release was stored, and then another operator published. Does the latest entry tell you whether yours was stored?",
         "error_not_caught": "An exception does not tell the operator whether the release is stored. Which errors should you retry?",
         "parses_rival_value": "The entry after `revision` is a tombstone or not JSON, and your ValueError tells the operator that the release is invalid. Can you recognize your own value without parsing it?",
@@ -168,23 +181,37 @@ class PublishResult(FrozenStruct):
 )
 def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Test the learner's `publish` against every `PublishCase`, once per seed."""
+    seeds = list(seeds)
     for seed in seeds:
-        in_simulation(_check_seed, learner, seed=seed)
+        in_simulation(_check_cases, learner, CASES, seed=seed)
+    for seed in seeds:
+        in_simulation(
+            _check_cases, learner, [BLOCKED_CASE], seed=seed, servers=3, configure=precheck_writes
+        )
     return passed("handles lost requests, lost acks, a concurrent writer and a repeated release")
 
 
-async def _check_seed(cluster: BaseCluster, publish: Any, seed: int) -> None:
+async def _create_fixture(cluster: BaseCluster, seed: int) -> PublishFixture:
     rival = (
         await (await cluster.connect())
         .jetstream(timeout=5)
-        .create_key_value(bucket=BUCKET, history=HISTORY)
+        .create_key_value(bucket=BUCKET, history=HISTORY, replicas=len(cluster.servers))
     )
+    if len(cluster.servers) > 1:
+        await cluster.move_leader(BUCKET, "n1")
     rng = Random(seed)
     for number in range(rng.randint(1, 4)):
         await rival.put(KEY, json.dumps(make_release(V1, by=f"setup {number}")).encode())
-    js = (await cluster.connect()).jetstream(timeout=TIMEOUT_SECONDS)
-    fixture = PublishFixture(cluster, await js.key_value(BUCKET), rival, rng)
-    for number, case in enumerate(CASES):
+    client = await cluster.connect(servers=[cluster.servers[0].url])  # `server=` never reconnects
+    js = client.jetstream(timeout=TIMEOUT_SECONDS)
+    return PublishFixture(cluster, await js.key_value(BUCKET), rival, rng)
+
+
+async def _check_cases(
+    cluster: BaseCluster, publish: Any, cases: Iterable[PublishCase], seed: int
+) -> None:
+    fixture = await _create_fixture(cluster, seed)
+    for number, case in enumerate(cases):
         release = case.release or make_release(V1, V2, 5, by=f"you, {number}")
         call = await _run_case(fixture, publish, case, release)
         hint = (
@@ -192,12 +219,14 @@ async def _check_seed(cluster: BaseCluster, publish: Any, seed: int) -> None:
             if find_problems(release)
             else _diagnose(call, is_late=bool(case.rival_write) or case.is_overtaken)
         )
+        if hint and case is BLOCKED_CASE and not call.added and not isinstance(call.error, Error):
+            hint = "trusts_rejection"
         if hint:
             outcome = (
                 type(call.error).__name__ if call.error else f"returned {short_repr(call.returned)}"
             )
             stored = ", ".join(map(str, call.stored_revisions))
-            entries = [entry for key in call.keys for entry in await entries_of(rival, key)]
+            entries = [entry for key in call.keys for entry in await entries_of(fixture.rival, key)]
             raise Rejected(
                 f"{case.description}: {outcome}; {f'stored at {stored}' if stored else 'not stored'}",
                 "ValueError, and nothing stored" if find_problems(release) else REQUIRED,
@@ -224,7 +253,10 @@ async def _run_case(
     await asyncio.wait([fault], timeout=FAULT_SECONDS)
     fault.cancel()  # it may still be waiting for a write
     error = task.exception()
-    if error is not None and not isinstance(error, Error | TimeoutError | ValueError):
+    expected: tuple[type[Exception], ...] = (Error, TimeoutError, ValueError)
+    if case is BLOCKED_CASE:
+        expected += (IndexError,)  # the answer assumes that an entry follows `revision`
+    if error is not None and not isinstance(error, expected):
         raise error
     added = (await entries_of(fixture.rival, KEY))[len(before) :]
     stored_revisions = [entry.revision for entry in added if _decode(entry.value) == release]
@@ -311,10 +343,12 @@ async def publish_reads_after_rejection(kv, release, revision):
         try:
             return await kv.update(KEY, value, last=revision)
         except KeyWrongLastSequenceError:
-            newer = [e for e in await entries_of(kv, KEY) if e.revision > revision]
-            return newer[0].revision if newer[0].value == value else None
+            # Without a successor, the conflict is with an uncommitted write.
+            if newer := [e for e in await entries_of(kv, KEY) if e.revision > revision]:
+                return newer[0].revision if newer[0].value == value else None
         except Error:
-            await asyncio.sleep(0.2)
+            pass
+        await asyncio.sleep(0.2)
 
 
 @solution
@@ -330,4 +364,4 @@ async def publish_reads_before_attempt(kv, release, revision):
         try:
             await kv.update(KEY, value, last=revision)
         except Error:
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(1)  # not faster: each read leaves a consumer behind

@@ -13,6 +13,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.sim.network.request_gate import RequestGate, get_transport
 from kvcore.sim.simulation import disconnect
+from kvcourse.exercises.lesson06_partitions.scenarios import wait_for_write
 from kvcourse.exercises.lesson16_fleet.fleet import BUCKET, V2, make_release
 
 ACK_DELAY_SECONDS = 1.5  # longer than every client's timeout
@@ -50,17 +51,8 @@ async def lose_next_write(kv: KeyValue) -> None:
     """Drop the client's next write by breaking its connection."""
     client = kv._js._nc
     with RequestGate(client) as gate:
-        await _wait_for_write(gate)
+        await wait_for_write(gate, BUCKET)
         disconnect(client)
-
-
-async def _wait_for_write(gate: RequestGate) -> None:
-    """Forward requests until a write reaches the gate."""
-    while True:
-        await gate.wait_for_request()
-        if f"PUB $KV.{BUCKET}.".encode() in gate.head:
-            return
-        gate.deliver_next()
 
 
 async def lose_next_ack(
@@ -74,7 +66,7 @@ async def lose_next_ack(
     connection = get_transport(client)
     try:
         with RequestGate(client) as gate:
-            await _wait_for_write(gate)
+            await wait_for_write(gate, BUCKET)
             connection.pause_reading()
             gate.deliver_next()
         await asyncio.sleep(0.1)
