@@ -153,7 +153,8 @@ all requests concurrently. `python -m tests.interop.client_view` generates this 
 check kvcore's rows against live servers; only `make soak` rechecks nats-server's, because its
 elections take seconds.
 
-- `timeout`: the outcome is unknown. The write may be stored now, later or never.
+- `timeout`: the outcome is unknown. The write may be stored now, later or never. On nats-server,
+  a retry that is rejected with 10164 or 10158 [doesn't settle it](production.md#retry-a-write).
 - `503`: no server is serving the stream, and nothing was stored.
 - `10008`: JetStream has no leader.
 - "or": the outcome depends on timing or on which replica received the request.
