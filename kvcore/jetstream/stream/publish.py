@@ -62,7 +62,7 @@ def _check_header_conditions(
         return errors.STREAM_DOES_NOT_MATCH
     if (value := headers.get(publish_headers.TTL)) and not config.allow_msg_ttl and read_ttl(value):
         return errors.TTL_DISABLED
-    if error := check_compare_and_set(messages, subject, headers):
+    if error := _check_subject_sequence(messages, subject, headers):
         return error
     if (value := headers.get(publish_headers.EXPECTED_LAST_SEQ)) and read_sequence(
         value
@@ -78,16 +78,22 @@ def _check_unsupported(headers: HeaderMap, unsupported: dict[bytes, ApiError]) -
     return None
 
 
-def check_compare_and_set(messages: Messages, subject: str, headers: HeaderMap) -> ApiError | None:
+def check_compare_and_set(messages: Messages, subject: str, expected: int) -> ApiError | None:
     """Return an error if the subject's last sequence is not the one that the writer expects."""
-    if expected := headers.get(publish_headers.EXPECTED_SUBJECT_SEQ):
-        other_subject = headers.get(publish_headers.EXPECTED_SUBJECT)
-        last = messages.last_matching(decode_value(other_subject) if other_subject else subject)
-        if read_sequence(expected) != last:
-            return errors.wrong_last_sequence(last)
-    elif headers.get(publish_headers.EXPECTED_SUBJECT):
-        return errors.SUBJECT_SEQUENCE_MISSING
+    last = messages.last_matching(subject)  # like `last_for`, but it accepts wildcards too
+    if expected != last:
+        return errors.wrong_last_sequence(last)
     return None
+
+
+def _check_subject_sequence(
+    messages: Messages, subject: str, headers: HeaderMap
+) -> ApiError | None:
+    other_subject = headers.get(publish_headers.EXPECTED_SUBJECT)
+    if expected := headers.get(publish_headers.EXPECTED_SUBJECT_SEQ):
+        compared = decode_value(other_subject) if other_subject else subject
+        return check_compare_and_set(messages, compared, read_sequence(expected))
+    return errors.SUBJECT_SEQUENCE_MISSING if other_subject else None
 
 
 def check_before_proposal(
@@ -109,7 +115,7 @@ def check_before_proposal(
         compared = decode_value(headers.get(publish_headers.EXPECTED_SUBJECT, b"")) or subject
         if any(written == compared for written, _ in uncommitted):
             return errors.SUBJECT_UNCOMMITTED
-    return check_compare_and_set(messages, subject, headers)
+    return _check_subject_sequence(messages, subject, headers)
 
 
 def check_after_dedup(
