@@ -21,6 +21,7 @@ _SYMBOLS = {
     "again": ("↻", "unknown"),
     "skipped": ("×", "lost"),
     "before": ("–", "follower"),
+    "removed": ("?", "follower"),
     "other key": ("·", "follower"),
 }
 _LEGEND = {
@@ -29,6 +30,7 @@ _LEGEND = {
     "again": "duplicate",
     "skipped": "matches, never received",
     "before": "replaced before the watch",
+    "removed": "not received, key unknown",
     "other key": "does not match",
 }
 
@@ -48,13 +50,16 @@ class WatchView(FrozenStruct):
 
     def state(self, entry: StripEntry) -> str:
         """Classify how the watcher received an entry, such as "live" or "skipped"."""
-        if not matches(self.pattern, entry.key):
+        if entry.key and not matches(self.pattern, entry.key):
             return "other key"
         count = self.received.count(entry.revision)
+        if count == 0 and not entry.key and self.pattern != ">":
+            return "removed"
         if count > 1:
             return "again"
         if count == 0:
             began = min((revision for revision in self.received if revision is not None), default=0)
+            began = self.initial or began
             return "before" if not began or entry.revision < began else "skipped"
         return "initial" if self._find_position(entry.revision) < self._marker_position else "live"
 

@@ -287,3 +287,13 @@ def test_counterexample_marks_violating_operation():
     assert [row[-1] for row in picture.table.rows] == ["", "violation"]
     with pytest.raises(ValueError, match="valid has no counterexample"):
         counterexample(check_linearizability(parse_history("A 1-2 put k a → 1")))
+
+
+def test_watch_view_does_not_guess_the_key_of_a_removed_entry():
+    removed = [StripEntry(revision, "", state="removed") for revision in (1, 2)]
+    assert [*map(WatchView("all", ">", [None, 1, 3]).state, removed)] == ["live", "skipped"]
+    assert [*map(WatchView("web", "web.*", [None, 1, 3]).state, removed)] == ["live", "removed"]
+
+
+def test_entry_replaced_within_the_initial_data_was_not_skipped():
+    assert WatchView("all", ">", [1, 3, None]).state(StripEntry(2, "a")) == "before"
