@@ -1,8 +1,10 @@
 """Every exercise detects its stub, accepts its solutions and rejects its wrong answers."""
 
 import asyncio
+import json
 
 import pytest
+from nats.js.errors import KeyWrongLastSequenceError
 
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.answers import right_answers
@@ -81,6 +83,32 @@ def test_worker_that_sleeps_between_payments_passes():
         await run_worker(subscription, kv)
 
     result = grade_answer("10a", (run_slowly,), [1], timeout_factor=grading.TIMEOUT_FACTOR)
+    assert result.status == "PASS", result.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_retrying", [False, True], ids=["nak", "unlimited backoff"])
+def test_worker_that_outlasts_conflicts_passes(is_retrying):
+    async def credit(kv, message):
+        payment, field = json.loads(message.data), str(message.metadata.sequence.stream)
+        entry = await kv.get(payment["account"])
+        if field not in (account := json.loads(entry.value)):
+            account |= {"balance": account["balance"] + payment["amount"], field: True}
+            await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
+        await message.ack()
+
+    async def handle(kv, message, delay=0.05):
+        try:
+            await credit(kv, message)
+        except KeyWrongLastSequenceError:
+            await asyncio.sleep(delay)  # virtual time
+            await (handle(kv, message, 2 * delay) if is_retrying else message.nak())
+
+    async def run_worker(subscription, kv):
+        while True:
+            await handle(kv, *await subscription.fetch(1))
+
+    result = grade_answer("10a", (run_worker,), [1], timeout_factor=grading.TIMEOUT_FACTOR)
     assert result.status == "PASS", result.text
 
 

@@ -116,3 +116,29 @@ async def work_with_recent_ids(subscription, kv):
             account["seen"] = [*account["seen"][-99:], number]
             await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
         await message.ack()
+
+
+async def ack_after_attempts(subscription, kv, count):
+    async for message in fetch_forever(subscription):
+        number, payment = message.metadata.sequence.stream, json.loads(message.data)
+        for _ in range(count):
+            entry = await kv.get(payment["account"])
+            account = {"seen": []} | json.loads(entry.value)
+            if number in account["seen"]:
+                break
+            account["balance"] += payment["amount"]
+            account["seen"].append(number)
+            with suppress(KeyWrongLastSequenceError):
+                await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
+                break
+        await message.ack()
+
+
+@wrong_answer(hint="payment_lost")
+async def work_with_ack_after_five_attempts(subscription, kv):
+    await ack_after_attempts(subscription, kv, 5)
+
+
+@wrong_answer(hint="payment_lost")
+async def work_with_ack_after_fifty_attempts(subscription, kv):
+    await ack_after_attempts(subscription, kv, 50)

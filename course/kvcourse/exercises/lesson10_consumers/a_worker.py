@@ -2,13 +2,14 @@
 
 Payments arrive in rounds, and the accounts are audited after each, which keeps traces short. The
 seed chooses the writes that get a fault. One round is a burst, in which many payments
-overtake a redelivery. The last round follows a crash of the consumer's leader.
+overtake a redelivery. In another, a rival wins every race for the account. The last round follows a
+crash of the consumer's leader.
 """
 
 import asyncio
 import inspect
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -18,7 +19,7 @@ import nats
 from nats.aio.client import Client
 from nats.errors import Error
 from nats.js.api import ConsumerConfig
-from nats.js.errors import APIError, KeyNotFoundError
+from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError
 
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
@@ -41,6 +42,8 @@ FAULT_WEIGHTS = {  # by the faults before and after a write
 RECOVERY_SECONDS = 90
 _SECONDS_PER_PAYMENT = 3  # extends the deadline of the burst, which the task does not mention
 _MAX_DELIVERIES = 15  # per payment
+_CONTENTION_SECONDS = 10
+_MAX_CONFLICTS = 110  # exhausts both workers' retries, at exercise 03a's limit of 50
 _TRACE_LINES = 60
 _ROUND_MARK = "sends new payments"
 _EXACT_BALANCES = "each balance is the sum of its account's payments"
@@ -57,7 +60,7 @@ _EXACT_BALANCES = "each balance is the sum of its account's payments"
     ),
     wrong={
         "credited_twice": "A payment was credited, but delivered again because its ack didn't arrive in time. What can the second worker read that tells it so, whenever the first one stopped? After a conflict or a timeout, do you check again? Can many other payments come in between?",
-        "payment_lost": "A payment was acked but never credited. Can your worker stop between marking or acking it and crediting it? Does it ack after a failed write? Could it mistake a late redelivery, or an equal payment, for a duplicate?",
+        "payment_lost": "A payment was acked but never credited. Can your worker stop between marking or acking it and crediting it? Does it ack after a failed write, or when its retries run out? Could it mistake a late redelivery, or an equal payment, for a duplicate?",
         "lost_update": "One write to the account undid another. Two workers can read the same balance. Which method writes only if the key hasn't changed since?",
         "never_acks": "The server still waits for acks. Does every path through your handler end with one, including the path for a duplicate?",
         "writes_fail": "Messages keep coming back, and none of your writes succeeds. Is an `except` hiding the error? Which revision does your update expect?",
@@ -82,6 +85,7 @@ def check(run_worker: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
             await bank.run_round()
         if count == 1:  # a burst costs as much CPU time as all other rounds
             await bank.run_burst()
+            await bank.run_contended_round()
         await bank.crash_consumer_leader()
         await bank.run_round()
         nemesis.cancel()
@@ -106,6 +110,7 @@ class Workers:
         self.write_count = 0
         self.last_error = ""
         self.scripted_faults: list[tuple[str, str]] | None = None  # replace the random ones
+        self.before_write: Callable[[str], Awaitable[None]] | None = None  # takes the key
         self._sim = sim
         self._run_worker = run_worker
         self._rng = Random(f"{sim.seed}/faults")
@@ -159,11 +164,14 @@ class Workers:
     async def _write_with_faults(
         self, publish: Callable[..., Any], subject: str, value: bytes = b"", **options: Any
     ) -> Any:
-        write = f"{subject.removeprefix('$KV.accounts.')} = {short_repr(value, 70)}"
+        key = subject.removeprefix("$KV.accounts.")
+        write = f"{key} = {short_repr(value, 70)}"
         [(before, after)] = self._rng.choices(list(FAULT_WEIGHTS), list(FAULT_WEIGHTS.values()))
         if self.scripted_faults is not None:
             before, after = self.scripted_faults.pop() if self.scripted_faults else ("", "")
         await self._inject(before, f"before it writes {write}")
+        if self.before_write:
+            await self.before_write(key)
         try:
             ack = await publish(subject, value, **options)
         except APIError as error:
@@ -196,6 +204,7 @@ class Bank:
         self._workers = workers
         self._rng = Random(sim.seed)
         self._totals = dict.fromkeys(ACCOUNTS, 0)
+        self._conflict_count = 0  # caused by the rival in this round
 
     async def open(self) -> None:
         """Create the accounts, the stream of payments and its consumer."""
@@ -212,6 +221,23 @@ class Bank:
         self._workers.scripted_faults = [("", "kill")]
         await self.run_round(self._rng.randint(*BURST_SIZES), (self._rng.choice(ACCOUNTS),))
         self._workers.scripted_faults = None
+
+    async def run_contended_round(self) -> None:
+        """Send one payment, and for a while rewrite its account just before each worker does."""
+        end = self._sim.time() + _CONTENTION_SECONDS
+
+        async def rewrite(key: str) -> None:
+            if key in ACCOUNTS and self._conflict_count < _MAX_CONFLICTS and self._sim.time() < end:
+                self._conflict_count += 1
+                entry = await self._kv.get(key)
+                with suppress(KeyWrongLastSequenceError):
+                    await self._kv.update(key, entry.value, last=entry.revision)
+                self._sim.log(f"is overtaken by another client, which rewrites {key}")
+
+        self._workers.scripted_faults, self._workers.before_write = [], rewrite
+        await self.run_round(1)
+        self._workers.scripted_faults = self._workers.before_write = None
+        self._conflict_count = 0
 
     async def run_round(self, size: int = 4, accounts: tuple[str, ...] = ACCOUNTS) -> None:
         """Send `size` payments, and require that each is acked and credited once."""
@@ -248,7 +274,8 @@ class Bank:
         most_deliveries = info.delivered.consumer_seq + size * _MAX_DELIVERIES
         while count := info.num_pending + info.num_ack_pending:
             waited = self._sim.time() - began
-            is_redelivering = info.delivered.consumer_seq > most_deliveries
+            # A worker may `nak` after each conflict.
+            is_redelivering = info.delivered.consumer_seq > most_deliveries + self._conflict_count
             if waited > max(RECOVERY_SECONDS, size * _SECONDS_PER_PAYMENT) or is_redelivering:
                 observed = f"after {waited:.0f} s, {count} of {size} payments are not acked"
                 hint = "never_acks" if is_redelivering or not info.num_pending else "stops_fetching"
