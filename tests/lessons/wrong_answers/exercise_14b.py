@@ -268,3 +268,21 @@ async def elect_deletes_before_stopping(kv, name, job):
             raise
 
     await _elect(kv, job, renew=renew_or_release)
+
+
+async def _renew_with_attempts_or_release(count, kv, revision):
+    for _ in range(count):
+        with suppress(TimeoutError):
+            return await _renew(kv, revision)
+    await kv.delete("leader", last=revision)
+    raise nats.errors.TimeoutError
+
+
+@wrong_answer(hint="releases_before_stop", part="run_elector")
+async def elect_deletes_after_two_failed_renewals(kv, name, job):
+    await _elect(kv, job, renew=partial(_renew_with_attempts_or_release, 2))
+
+
+@wrong_answer(hint="releases_before_stop", part="run_elector")
+async def elect_deletes_after_three_failed_renewals(kv, name, job):
+    await _elect(kv, job, renew=partial(_renew_with_attempts_or_release, 3), period=1)

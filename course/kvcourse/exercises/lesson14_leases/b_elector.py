@@ -81,7 +81,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
             if failure := find_failure(build_test(body, *learner), [seed]):
                 _reject_failure(failure, learner)
     return passed(
-        "a killed, a paused and a partitioned leader, a lost renewal, a server crash, a restart of all servers, "
+        "a killed, a paused and a partitioned leader, lost renewals, a server crash, a restart of all servers, "
         f"and random faults with {count} seed{'s' * (count != 1)}"
     )
 

@@ -1,11 +1,12 @@
 """Simulated tests of a learner's elector, and the properties that they enforce.
 
-Six tests inject one specific fault each, which makes their failures short and easy to diagnose.
-The seventh injects random faults.
+Seven tests inject one specific fault each, which makes their failures short and easy to diagnose.
+The eighth injects random faults.
 """
 
 import asyncio
 import inspect
+import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from random import Random
@@ -239,12 +240,22 @@ async def partition_leader(election: Election, first: Tenure) -> None:
 
 async def lose_renewal(election: Election, first: Tenure) -> None:
     """A leader whose renewal is lost doesn't give up the key while it still runs the job."""
+    await _lose_renewals(election, first, 1)
+
+
+async def lose_all_renewals(election: Election, first: Tenure) -> None:
+    """A leader that runs out of retries doesn't give up the key while it still runs the job."""
+    await _lose_renewals(election, first, math.inf)
+
+
+async def _lose_renewals(election: Election, first: Tenure, limit: float) -> None:
     await asyncio.sleep(Random(election.sim.seed).uniform(0, TTL_SECONDS))
     client, name = election.get_client(first.process), first.process.name
-    lost = []
+    lost: list[str] = []
 
-    async def lose_one_write(subject: str, *args: Any, **options: Any) -> Any:
-        if subject.startswith("$KV.") and not lost:
+    async def lose_or_delay(subject: str, *args: Any, **options: Any) -> Any:
+        is_release = "KV-Operation" in (options.get("headers") or {})
+        if subject.startswith("$KV.") and not is_release and len(lost) < limit:
             lost.append(subject)
             election.sim.log(RENEWAL_LOST)
             await asyncio.sleep(TIMEOUT_SECONDS)
@@ -253,7 +264,7 @@ async def lose_renewal(election: Election, first: Tenure) -> None:
         await asyncio.sleep(_SLOW_ACK_SECONDS)
         return reply
 
-    client.request = lose_one_write
+    client.request = lose_or_delay
     for _ in range(2 * TTL_SECONDS * _POLLS_PER_SECOND):
         await asyncio.sleep(1 / _POLLS_PER_SECOND)
         if lost and first in election.job.running and await election.is_released():
@@ -296,6 +307,7 @@ TARGETED_TESTS = (
     pause_leader,
     partition_leader,
     lose_renewal,
+    lose_all_renewals,
     crash_server,
     restart_everything,
 )
