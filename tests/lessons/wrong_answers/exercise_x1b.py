@@ -65,3 +65,14 @@ async def outcome_of_overwrites_other_write(kv, key, my_value, revision):
 @wrong_answer(hint="wrong_return_value")
 async def outcome_of_returns_bool(kv, key, my_value, revision):
     return (await kv.get(key)).value == my_value
+
+
+@wrong_answer(hint="restores_stale_value")
+async def outcome_of_rewrites_last_entry(kv, key, my_value, revision):
+    entries = await kv.history(key)
+    if my_value in [entry.value for entry in entries]:
+        return "done"
+    if entries[-1].revision > revision:
+        return "not done" if entries[0].revision <= revision else "unknown"
+    await kv.update(key, entries[-1].value, last=revision)
+    return "not done"

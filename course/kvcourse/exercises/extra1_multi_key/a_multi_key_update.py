@@ -12,6 +12,7 @@ import re
 import uuid
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeAlias
 
@@ -388,6 +389,15 @@ async def _check_write_order(site: _Site) -> None:
 # Solutions, which `reveal` prints.
 
 
+async def get_part(kv, key):
+    """Get a part. On nats-server, a direct get can reach a replica that doesn't have it yet."""
+    for _ in range(5):
+        with suppress(KeyNotFoundError):
+            return await kv.get(key)
+        await asyncio.sleep(0.2)
+    return await kv.get(key)
+
+
 @solution(part="save_page", approach="random_version")
 async def save_with_random_version(kv, html, css, revision):
     """Name the parts after a random version, which the pointer holds."""
@@ -405,8 +415,8 @@ async def save_with_random_version(kv, html, css, revision):
 async def load_with_random_version(kv):
     pointer = await kv.get("current")
     version = pointer.value.decode()
-    html = await kv.get(f"html.{version}")
-    css = await kv.get(f"css.{version}")
+    html = await get_part(kv, f"html.{version}")
+    css = await get_part(kv, f"css.{version}")
     return html.value, css.value, pointer.revision
 
 
@@ -427,5 +437,5 @@ async def save_with_content_hashes(kv, html, css, revision):
 @solution(part="load_page", approach="content_hashes")
 async def load_with_content_hashes(kv):
     pointer = await kv.get("current")
-    html, css = await asyncio.gather(*map(kv.get, json.loads(pointer.value)))
+    html, css = await asyncio.gather(*(get_part(kv, key) for key in json.loads(pointer.value)))
     return html.value, css.value, pointer.revision

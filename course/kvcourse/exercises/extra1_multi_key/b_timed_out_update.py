@@ -8,6 +8,7 @@ history was trimmed or the request is in flight. The function may also force an 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from random import Random
 from typing import Any, TypeAlias
 
@@ -30,6 +31,7 @@ from kvcore.structs import FrozenStruct
 
 DONE, NOT_DONE, UNKNOWN = "done", "not done", "unknown"
 KEY = "mode"
+STALE_VALUE = b"gray by bo"
 WORDS = ("amber", "blue", "green", "plum", "rose", "teal")
 
 
@@ -43,6 +45,7 @@ class TimeoutCase(FrozenStruct):
     history: int
     expected: str
     description: str
+    is_stale: bool = False  # The first history ends before `revision`, as it can on nats-server.
 
 
 CASES = (
@@ -55,6 +58,9 @@ CASES = (
     TimeoutCase("e", "is late", 0, 0, 5, UNKNOWN, "the request is delayed, with no other writes"),
     TimeoutCase("f", "arrives", 0, 2, 1, UNKNOWN, "stored, the ack is lost, two puts, history 1"),
     TimeoutCase("g", "is lost", 2, 0, 1, UNKNOWN, "the request is lost, two puts, history 1"),
+    TimeoutCase(
+        "h", "is late", 0, 0, 5, UNKNOWN, "a delayed request and a stale history", is_stale=True
+    ),
 )
 
 
@@ -77,6 +83,7 @@ CASES = (
         "writes_twice": "Your value was stored twice. Which expected revision allowed the second write?",
         "claims_rival_write": "Your value was never stored. If the key was written after `revision`, whose value is it?",
         "overwrites_rival": "You overwrote another client's value. Do you need a put to determine your update's outcome?",
+        "restores_stale_value": "You replaced the key's value with an older one. On nats-server, a lagging replica can serve the history. Is its last entry the one at `revision`?",
         "wrong_return_value": "Return 'done', 'not done' or 'unknown'.",
     },
     compare="One solution only reads, so it returns 'unknown' while the request may be in flight. The other rewrites the old value at the same expected revision, which guarantees that the delayed request is rejected.",
@@ -89,7 +96,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
             in_simulation(_check_case, learner, case, seed=seed)
             count += 1
     return passed(
-        f"{len(CASES)} timeout scenarios (three undecidable by reads), {count} runs in total"
+        f"{len(CASES)} timeout scenarios (four undecidable by reads), {count} runs in total"
     )
 
 
@@ -117,6 +124,8 @@ async def _check_case(cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, 
     )
     for number in range(rng.randrange(1, 4)):
         await other_kv.put(f"noise{number}", b"-")
+    if case.is_stale:
+        await kv.put(KEY, STALE_VALUE)
     revision = await kv.put(KEY, f"{words[1]} by ann".encode())
     await other_kv.put("noise", b"-")
     finish = await _force_timeout(setup, case, revision)
@@ -124,15 +133,20 @@ async def _check_case(cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, 
     learner_client = await cluster.connect()
     recorder = ExchangeRecorder({"you": learner_client})
     reader = await learner_client.jetstream().key_value("flags")
+    if case.is_stale:
+        _make_next_history_stale(reader)
     result = await call_answer(outcome_of, reader, KEY, setup.my_value, revision)
     wrote = any(exchange.subject.startswith("$KV.") for exchange in recorder.exchanges)
     await finish()
     stored = await _count_stored(cluster, setup.my_value)
-    is_unchanged = newest == await _get_latest_value(other_kv)
+    final_value = await _get_latest_value(other_kv)
+    is_unchanged = newest == final_value
     is_newest = newest == setup.my_value
     hint = _diagnose(
         case, result, wrote=wrote, stored=stored, is_unchanged=is_unchanged, is_newest=is_newest
     )
+    if final_value == STALE_VALUE:
+        hint = "restores_stale_value"
     if hint is None:
         return
     steps = [
@@ -150,6 +164,14 @@ async def _check_case(cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, 
         ],
         diagram=await _defer_final_history(other_kv),
     )
+
+
+def _make_next_history_stale(kv: KeyValue) -> None:
+    async def read_first_entry(key: str) -> list[KeyValue.Entry]:
+        del kv.history
+        return (await kv.history(key))[:1]
+
+    kv.history = read_first_entry
 
 
 async def _force_timeout(setup: _TimeoutSetup, case: TimeoutCase, revision: int) -> Finish:
@@ -219,7 +241,7 @@ def _diagnose(
         return "overwrites_rival"
     if stored > 1:
         return "writes_twice"
-    if case.name == "e":
+    if case.request == "is late":
         return _diagnose_delayed_request(outcome, stored)
     if outcome == case.expected:
         return None
@@ -246,9 +268,9 @@ def _diagnose_delayed_request(outcome: object, stored: int) -> str | None:
 
 
 def _describe_requirement(case: TimeoutCase, hint: str) -> str:
-    if hint in ("writes_twice", "overwrites_rival"):
+    if hint in ("writes_twice", "overwrites_rival", "restores_stale_value"):
         return "an outcome, without changing the key's value or writing yours again"
-    if case.name == "e":
+    if case.request == "is late":
         return "an outcome that is still true after the delayed request arrives"
     return {
         DONE: "'done': the update is in the key's history",
@@ -292,8 +314,9 @@ async def outcome_of_force_outcome(kv, key, my_value, revision):
         if entry.revision > revision:
             return "not done" if previous_revision == revision else "unknown"
         previous_revision, old_value = entry.revision, entry.value
-    try:
-        await kv.update(key, old_value, last=revision)
-    except KeyWrongLastSequenceError:
-        return await outcome_of_force_outcome(kv, key, my_value, revision)
-    return "not done"
+    if previous_revision == revision:  # otherwise, a lagging replica served the history
+        with suppress(KeyWrongLastSequenceError):
+            await kv.update(key, old_value, last=revision)
+            return "not done"
+    await asyncio.sleep(1)  # a rejection settles nothing until the key has a successor
+    return await outcome_of_force_outcome(kv, key, my_value, revision)

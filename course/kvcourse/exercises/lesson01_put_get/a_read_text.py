@@ -181,11 +181,14 @@ async def get_text_watch_the_key(kv, key):
     watcher = await kv.watch(key)
     try:
         entry = await watcher.updates(timeout=5)
+        entry = entry or await kv.get(key)  # on nats-server, None can arrive too early
+    except KeyNotFoundError:
+        return None
     finally:
         await watcher.stop()
-    if entry is None or entry.operation in ("DEL", "PURGE"):
+    if entry.operation in ("DEL", "PURGE"):
         return None
     try:
-        return entry.value.decode()
+        return (entry.value or b"").decode()
     except UnicodeDecodeError:
         return repr(entry.value)

@@ -7,7 +7,7 @@ from datetime import datetime
 from random import Random
 from typing import Any, NoReturn, TypeAlias
 
-from nats.js.errors import NoKeysError
+from nats.js.errors import KeyNotFoundError, NoKeysError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
@@ -318,13 +318,28 @@ def _defer_history(timeline: KeyTimeline, timestamp: datetime) -> DeferredDiagra
 # Solutions, which `reveal` prints.
 
 
+async def read_history(kv, key):
+    """Return the key's entries. On nats-server, `history` alone can be stale or end early."""
+    try:
+        latest = await kv.get(key)
+    except KeyNotFoundError as error:
+        latest = error.entry  # a tombstone, or None
+    if latest is None:
+        return []
+    async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
+        while True:
+            with suppress(NoKeysError):
+                entries = await kv.history(key)
+                if entries[-1].revision >= latest.revision:
+                    return entries
+            await asyncio.sleep(1)
+
+
 @solution
 async def as_of_walk_back(kv, key, t):
     """Scan backward to the newest entry that existed at t."""
-    try:
-        async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
-            entries = await kv.history(key)
-    except NoKeysError:
+    entries = await read_history(kv, key)
+    if not entries:
         return None
     for entry in reversed(entries):
         if entry.created <= t:
@@ -339,10 +354,7 @@ async def as_of_walk_back(kv, key, t):
 async def as_of_play_forward(kv, key, t):
     """Start from what is known before the first entry, and replay the entries up to t."""
     limit = (await kv.status()).history
-    entries = []
-    with suppress(NoKeysError):
-        async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
-            entries = await kv.history(key)
+    entries = await read_history(kv, key)
     complete = len(entries) < limit and not (entries and entries[0].operation == "PURGE")
     value = None if complete else UNKNOWABLE
     for entry in entries:

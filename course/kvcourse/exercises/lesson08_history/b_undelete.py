@@ -21,6 +21,7 @@ from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.structs import FrozenStruct
+from kvcourse.exercises.lesson08_history.a_value_at_time import read_history
 
 REASONS = ("alive", "purged", "expired", "trimmed", "no trace")
 DEPTHS = (4, 3)
@@ -63,7 +64,7 @@ def _build_cases(rng: Random, depth: int) -> list[UndeleteCase]:
     hints=(
         "Scan the key's messages from newest to oldest. Which is the first that is not a delete tombstone?",
         "If it is a put, restore it, unless it is the newest message and the key is alive. If it is a purge tombstone or a limit marker, the value is gone. kv.history reports both as PURGE, but their headers differ.",
-        "Read kv.history(key); NoKeysError means 'no trace'. If the newest entry has no operation, return 'alive'. Scan reversed(entries), skipping DEL. For a put, put its value again. For a PURGE, read the headers with js.get_msg('KV_limits', revision): Nats-Marker-Reason means 'expired'.",
+        "Read kv.history(key); NoKeysError means 'no trace'. If the newest entry has no operation, return 'alive'. Scan reversed(entries), skipping DEL. For a put, restore its value with compare-and-set. For a PURGE, read the headers with js.get_msg('KV_limits', revision): Nats-Marker-Reason means 'expired'.",
     ),
     wrong={
         "assumes_delete_erases": "This key still has a recoverable value. Print its kv.history: what precedes the delete tombstones?",
@@ -81,7 +82,7 @@ def _build_cases(rng: Random, depth: int) -> list[UndeleteCase]:
         "needless_write": "There was nothing to restore, but you wrote to the stream. Check the history before you write.",
         "wrong_return_type": "undelete must return a revision or one of the five reasons in the docstring.",
     },
-    compare="One solution scans kv.history and fetches headers only when needed, as a client library would. The other reads raw messages by sequence number, so it works without a key-value API. With concurrent writers, both would need a compare-and-set on the tombstone's revision (lesson 03).",
+    compare="One solution scans kv.history and fetches headers only when needed, as a client library would. The other reads raw messages by sequence number, so it works without a key-value API. The first restores with compare-and-set, because on nats-server a lagging replica can serve the history. With concurrent writers, the second would need it too.",
 )
 def check(undelete: Any, seeds: Iterable[int]) -> Verdict:
     """Run every undelete case in a new bucket for each seed."""
@@ -252,16 +253,14 @@ def _diagnose_wrong_value(new_value: bytes | None, case: UndeleteCase) -> str:
 @solution
 async def undelete_through_history(js, kv, key):
     """Scan kv.history backward, skipping delete tombstones."""
-    try:
-        async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
-            entries = await kv.history(key)
-    except NoKeysError:
+    entries = await read_history(kv, key)  # from the solutions of 08a
+    if not entries:
         return "no trace"
     if entries[-1].operation is None:
         return "alive"
     for entry in reversed(entries):
         if entry.operation is None:
-            return await kv.put(key, entry.value)
+            return await kv.update(key, entry.value, last=entries[-1].revision)
         if entry.operation == "PURGE":
             message = await js.get_msg("KV_limits", entry.revision)
             return "expired" if "Nats-Marker-Reason" in message.headers else "purged"

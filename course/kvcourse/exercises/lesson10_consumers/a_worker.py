@@ -67,7 +67,7 @@ _EXACT_BALANCES = "each balance is the sum of its account's payments"
         "stops_fetching": "Your workers fetch too rarely, or have stopped. What happens to a fetch without a timeout, or with a very long one, during a failover? Does your loop continue after an idle period? Does it sleep while messages are waiting?",
         "invalid_value": 'The value must remain JSON in bytes, with the field "balance". Did you store json.dumps(account).encode()?',
     },
-    compare="One solution keeps every ID in the account, which grows forever. The other keeps only the last ID there, and moves it to a key of its own before the next credit.",
+    compare="One solution keeps every ID in the account, which grows forever. The other keeps only the last ID there, and moves it to a key of its own before the next credit. A get can be stale on nats-server, so both confirm what they read with compare-and-set before a credit takes effect.",
 )
 def check(run_worker: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Run the workers under each seed's faults, and compare the balances with the payments."""
@@ -335,11 +335,16 @@ async def credit_once(kv, payment, number):
     entry = await kv.get(payment["account"])
     account = json.loads(entry.value)
     if "last" in account:  # archive the previous ID before this write replaces it
-        await kv.put(f"done.{account['last']}", b"")
+        await kv.put(f"done.{account['last']}", b"yes")
+    revision = 0
     with suppress(KeyNotFoundError):
-        return await kv.get(f"done.{number}")
+        done = await kv.get(f"done.{number}")
+        if done.value:
+            return
+        revision = done.revision
+    await kv.update(f"done.{number}", b"", last=revision)  # rejected if that get was stale
     account = {"balance": account["balance"] + payment["amount"], "last": number}
-    return await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
+    await kv.update(entry.key, json.dumps(account).encode(), last=entry.revision)
 
 
 @solution
