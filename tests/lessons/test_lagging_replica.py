@@ -4,13 +4,20 @@ import asyncio
 import json
 
 import pytest
-from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError, NoKeysError
+from nats.js.errors import (
+    KeyNotFoundError,
+    KeyWrongLastSequenceError,
+    NoKeysError,
+    NoStreamResponseError,
+)
 
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.simulated_check import in_simulation
 from kvcourse.exercises.lesson01_put_get.a_read_text import get_text_watch_the_key
 from kvcourse.exercises.lesson08_history.b_undelete import undelete_through_history
 from kvcourse.exercises.lesson10_consumers.a_worker import credit_once
+from kvcourse.exercises.lesson16_fleet.b_client import ConfigClientWatchAndPoll
+from kvcourse.exercises.lesson16_fleet.fleet import KEY, V1, make_release
 
 each_approach = pytest.mark.parametrize("approach", [0, 1])
 
@@ -106,12 +113,26 @@ def test_load_page_waits_for_its_parts(approach):
     run(scenario)
 
 
-def test_forced_outcome_backs_off_behind_an_uncommitted_write():
+@pytest.mark.parametrize("error", [KeyWrongLastSequenceError, NoStreamResponseError])
+def test_forced_outcome_retries_with_backoff(error):
     outcome_of = right_answers("x1b")[1].parts["outcome_of"]
 
     async def scenario(_js, kv):
         revision = await kv.put("k", b"old")
-        override_reply(kv, "update", "k", KeyWrongLastSequenceError())
+        override_reply(kv, "update", "k", error())
         assert await outcome_of(kv, "k", b"mine", revision) == "not done"
+
+    run(scenario)
+
+
+def test_config_client_survives_a_watch_that_starts_slowly():
+    async def scenario(_js, kv):
+        release = make_release(V1, by="ann")
+        await kv.put(KEY, json.dumps(release).encode())
+        override_reply(kv, "watch", KEY, asyncio.InvalidStateError())
+        client = ConfigClientWatchAndPoll({}, asyncio.get_running_loop().time)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(client.follow(lambda: asyncio.sleep(0, kv)), 2)
+        assert client.get() == release
 
     run(scenario)

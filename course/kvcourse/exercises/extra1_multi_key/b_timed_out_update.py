@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 from msgspec import Struct
 from nats.aio.client import Client
 from nats.errors import TimeoutError as NatsTimeoutError
-from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
+from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError, NoStreamResponseError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
@@ -169,7 +169,7 @@ async def _check_case(cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, 
 def _make_next_history_stale(kv: KeyValue) -> None:
     async def read_first_entry(key: str) -> list[KeyValue.Entry]:
         del kv.history
-        return (await kv.history(key))[:1]
+        return [(await kv.history(key))[0]]
 
     kv.history = read_first_entry
 
@@ -315,7 +315,7 @@ async def outcome_of_force_outcome(kv, key, my_value, revision):
             return "not done" if previous_revision == revision else "unknown"
         previous_revision, old_value = entry.revision, entry.value
     if previous_revision == revision:  # otherwise, a lagging replica served the history
-        with suppress(KeyWrongLastSequenceError):
+        with suppress(KeyWrongLastSequenceError, NoStreamResponseError, TimeoutError):
             await kv.update(key, old_value, last=revision)
             return "not done"
     await asyncio.sleep(1)  # a rejection settles nothing until the key has a successor

@@ -324,7 +324,8 @@ class ConfigClientWatchAndPoll:
 
     async def follow(self, connect):
         while True:
-            with suppress(Error):
+            # nats-py raises InvalidStateError if a watch takes too long to start.
+            with suppress(Error, asyncio.InvalidStateError):
                 kv = await connect()
                 watcher = await kv.watch(KEY)
                 while True:
