@@ -136,3 +136,15 @@ def test_config_client_survives_a_watch_that_starts_slowly():
         assert client.get() == release
 
     run(scenario)
+
+
+@pytest.mark.parametrize(("approach", "expected"), [(0, "unknown"), (1, "not done")])
+def test_outcome_survives_an_empty_history(approach, expected):
+    outcome_of = right_answers("x1b")[approach].parts["outcome_of"]
+
+    async def scenario(_js, kv):
+        revision = await kv.put("k", b"old")
+        override_reply(kv, "history", "k", NoKeysError())
+        assert await outcome_of(kv, "k", b"mine", revision) == expected
+
+    run(scenario)

@@ -28,6 +28,7 @@ from kvcore.player.call_text import describe
 from kvcore.sim.network.exchange_recorder import ExchangeRecorder
 from kvcore.sim.network.request_gate import RequestGate, get_transport
 from kvcore.structs import FrozenStruct
+from kvcourse.exercises.lesson06_partitions.scenarios import entries_of
 
 DONE, NOT_DONE, UNKNOWN = "done", "not done", "unknown"
 KEY = "mode"
@@ -292,8 +293,7 @@ async def _defer_final_history(kv: KeyValue) -> DeferredDiagram:
 @solution
 async def outcome_of_read(kv, key, my_value, revision):
     """Look for the update directly after `revision` in the key's history."""
-    async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
-        entries = await kv.history(key)
+    entries = await entries_of(kv, key)  # kv.history, with a timeout and retries
     if any(entry.value == my_value for entry in entries):
         return "done"
     revisions = [entry.revision for entry in entries]
@@ -305,8 +305,7 @@ async def outcome_of_read(kv, key, my_value, revision):
 @solution
 async def outcome_of_force_outcome(kv, key, my_value, revision):
     """Read the history. If the key is unchanged, rewrite it to fence off the delayed update."""
-    async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
-        entries = await kv.history(key)
+    entries = await entries_of(kv, key)  # kv.history, with a timeout and retries
     previous_revision = None
     for entry in entries:
         if entry.value == my_value:
