@@ -67,6 +67,18 @@ def test_keys_of_survives_a_leader_crash():
         assert keys == ["release"]
 
 
+def test_readers_retry_a_history_that_starts_too_slowly(rollout):
+    async def scenario(cluster):
+        kv = await (await cluster.connect()).jetstream().create_key_value(bucket="fleet")
+        await kv.put("release", VALUE)
+        entries = await kv.history("release")
+        kv.history = AsyncMock(side_effect=[asyncio.InvalidStateError(), entries] * 2)
+        assert await entries_of(kv, "release") == entries
+        assert await rollout["fetch_latest"](kv) == (RELEASE, 1)
+
+    run_isolated(scenario, seed=1)
+
+
 def test_operator_does_not_trust_an_empty_history(rollout):
     fetch_latest = rollout["fetch_latest"]
 

@@ -87,7 +87,10 @@ async def read_history(kv: KeyValue) -> list[KeyValue.Entry]:
     """Return the key's entries, oldest first, or raise TimeoutError."""
     # Without a timeout, `history` can wait forever if the leader crashes during the call.
     async with asyncio.timeout(HISTORY_TIMEOUT_SECONDS):
-        return await kv.history(KEY)
+        try:
+            return await kv.history(KEY)
+        except asyncio.InvalidStateError as error:  # nats-py's watch took too long to start
+            raise TimeoutError from error
 
 
 async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:

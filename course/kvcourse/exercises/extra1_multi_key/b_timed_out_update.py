@@ -80,7 +80,7 @@ CASES = (
         "checks_only_newest": "Your value is not the latest, but it may have been stored and overwritten. Check the earlier entries too.",
         "overlooks_delayed_request": "Nothing had changed when you read, but the delayed request arrived afterward. Can a read prove that no request is in flight?",
         "overlooks_trimmed_history": "The history limit removed messages after `revision`. Could yours have been one of them?",
-        "overlooks_own_write": "A rejection only means that the key was written after `revision`. Could that write be your own?",
+        "overlooks_own_write": "Another write to the key caused the rejection. Could that write be your own?",
         "writes_twice": "Your value was stored twice. Which expected revision allowed the second write?",
         "claims_rival_write": "Your value was never stored. If the key was written after `revision`, whose value is it?",
         "overwrites_rival": "You overwrote another client's value. Do you need a put to determine your update's outcome?",

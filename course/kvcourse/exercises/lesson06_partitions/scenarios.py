@@ -134,5 +134,6 @@ async def _retry_listing(read: Callable[[], Awaitable[list[T]]]) -> list[T]:
                 return await read()
         except nats.js.errors.NoKeysError:
             return []
-        except (nats.errors.Error, TimeoutError):
+        # nats-py raises InvalidStateError if the underlying watch takes too long to start.
+        except (nats.errors.Error, TimeoutError, asyncio.InvalidStateError):
             await asyncio.sleep(_RETRY_SECONDS)
