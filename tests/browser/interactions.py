@@ -90,10 +90,15 @@ LESSONS = {
     ),
     "01": Lesson(_predictions("01", "bytes", "shown")),
     "02": Lesson(_predictions("02", "revisions", "delete")),
-    "03": Lesson(_predictions("03", "put", "other", "resend")),
+    "03": Lesson(_predictions("03", "put", "other", "second")),
     "04": Lesson((_STEPS, *_predictions("04", "winner", "two"))),
     "05": Lesson(
-        (*_predictions("05", "ack"), _STEPS, Rerun(), *_predictions("05", "fast", "eight"))
+        (
+            *_predictions("05", "ack"),
+            _STEPS,
+            Rerun(),
+            *_predictions("05", "fast", "repair", "eight"),
+        )
     ),
     "06": Lesson(
         (
@@ -123,7 +128,7 @@ LESSONS = {
             ),
             *_predictions("11", "single", "engines"),
         ),
-        again=("lost_by = {}", "player("),
+        again=("lost_by =", "player("),
     ),
     "12": Lesson(_predictions("12", "full", "old", "interest")),
     "13": Lesson((*_predictions("13", "unknown", "quiet"), _STEPS, *_predictions("13", "random"))),
@@ -142,7 +147,7 @@ LESSONS = {
     ),
     "b1": Lesson(_predictions("b1", "offices", "yours", "clock")),
     "b2": Lesson(_predictions("b2", "naive", "yours")),
-    "b3": Lesson((*_predictions("b3", "fire", "follower", "leader"), _STEPS)),
+    "b3": Lesson((*_predictions("b3", "missing", "follower", "leader"), _STEPS)),
     "b4": Lesson((*_predictions("b4", "naive", "gap"), _STEPS)),
     "b5": Lesson((*_predictions("b5", "naive"), _STEPS)),
     "x1": Lesson(_predictions("x1", "half")),
