@@ -38,6 +38,7 @@ from kvcore.sim.runtime.clock import to_seconds, to_timestamp
 from kvcore.sim.runtime.cpu_time import is_limited_by_caller
 from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.sim.simulation import Simulation
+from kvcore.storage.base import StorageError
 
 T = TypeVar("T")
 _JOIN_SECONDS = 30.0
@@ -256,7 +257,11 @@ class SimulatedCluster(BaseCluster):
     async def recover(self, name: str) -> None:
         """Restart a server as the only member of a new cluster."""
         self._ensure_stopped(name)
-        self.simulation.recover(name)
+        try:
+            self.simulation.recover(name)
+        except StorageError as error:
+            error.add_note(f"{name} is now stopped. Restart it, or recover from another server.")
+            raise
         await self.restart(name)
 
     def _ensure_stopped(self, name: str | None) -> None:

@@ -50,7 +50,6 @@ def timeline_of(
     window = _TimeWindow(since, end)
     to_ms, find_spans = window.to_ms, window.find_spans
     sent = [message for message in _read_group_messages(past, group) if message.sent >= since]
-    hidden = sum(message.is_heartbeat and message.rpc not in _REPLY_RPCS for message in sent)
     return Timeline(
         lanes=(*dict.fromkeys(operation.client for operation in operations), *servers),
         operations=tuple(operations),
@@ -77,8 +76,19 @@ def timeline_of(
             for record in on_lanes
             if record.time >= since and (label := _label_mark(record))
         ),
-        left_out=f"{hidden} heartbeats are not drawn." if hidden else "",
+        left_out=_describe_omitted(sent),
     )
+
+
+def _describe_omitted(sent: Sequence[TracedMessage]) -> str:
+    counts = {
+        "heartbeat": sum(msg.is_heartbeat and msg.rpc not in _REPLY_RPCS for msg in sent),
+        "in-flight message": sum(
+            not (msg.is_heartbeat or msg.arrived or msg.is_lost) for msg in sent
+        ),
+    }
+    parts = [f"{count} {kind}{'s' * (count > 1)}" for kind, count in counts.items() if count]
+    return f"Not drawn: {', '.join(parts)}." if parts else ""
 
 
 class _TimeWindow(FrozenStruct):

@@ -77,7 +77,7 @@ def test_recovery_rejects_an_empty_disk_and_leaves_it_usable():
     async def main(cluster):
         await create_bucket(cluster)
         await cluster.replace_disk("n3")
-        with pytest.raises(StorageError, match="nothing to recover"):
+        with pytest.raises(StorageError, match=r"nothing to recover\nn\d is now stopped"):
             await cluster.recover("n3")
         await cluster.restart("n3")
         await asyncio.sleep(3)

@@ -199,7 +199,7 @@ def test_timeline_shows_terms_partition_votes_and_truncation(timeline):
     } <= shown
     assert "n1 leads in term 1 from 2 ms." in picture.alt
     assert "2 messages between servers, 1 of them lost." in picture.alt
-    assert picture.alt.endswith("1 heartbeats are not drawn.")
+    assert picture.alt.endswith("Not drawn: 1 heartbeat.")
     rows = {row[1:] for row in picture.table.rows}
     assert ("n1", "append #2 a=2", "n3", "n/a", "lost") in rows
     assert ("n1", "leads in term 1", "", "60.00 ms", "") in rows
