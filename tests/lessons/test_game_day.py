@@ -6,6 +6,7 @@ from functools import cache
 
 import pytest
 
+from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.exercise import grade
 from kvcourse.exercises.lesson16_fleet import d_game_day
 from kvcourse.exercises.lesson16_fleet.d_game_day import COMPONENT_EXERCISES, components_with_watch
@@ -53,3 +54,9 @@ def test_rollout_may_use_a_monotonic_deadline():
         return await exercise_16c._run_stages(*args, is_healthy=is_healthy)
 
     assert grade("16c", (rollout,), [SILENT_ZONE_SEED], timeout_factor=TIMEOUT_FACTOR)
+
+
+@pytest.mark.slow
+def test_check_is_not_timed_as_a_call_of_the_solution_in_its_file(monkeypatch):
+    monkeypatch.setattr(sandbox, "CALL_SECONDS", 0)
+    assert grade("16c", (components_with_watch["rollout"],), timeout_factor=TIMEOUT_FACTOR)

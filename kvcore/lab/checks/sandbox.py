@@ -117,7 +117,8 @@ class _TimeLimiter:
         now = Moment.now()
         stack = traceback_text.extract_from_frame(frame, self.files, _run_limited.__code__)
         if self.kind is None:
-            self.kind = self._check_limits(stack[0][0] if stack else None, now)
+            calls = (location[0] for location in stack if not _is_course_code(location[0]))
+            self.kind = self._check_limits(next(calls, None), now)
             if self.kind is None:
                 return
             stack = stack or _get_await_stack(self.files)
@@ -160,6 +161,13 @@ class _TimeLimiter:
         if len(self._calls) > _CALLS_COUNT:
             del self._calls[next(iter(self._calls))]
         return spent
+
+
+def _is_course_code(frame: FrameType) -> bool:
+    # An imported solution shares its file with its check, which must not count as one long call.
+    module = frame.f_globals
+    is_imported = module.get("__file__") == frame.f_code.co_filename
+    return is_imported and str(module.get("__name__")).startswith("kvcourse.")
 
 
 _waiting: list[_Coroutine] = []
