@@ -460,8 +460,10 @@ async def queue_group(r: Recorder) -> None:
     await t.make()
     await t.durable("c", deliver_subject="QG_d", deliver_group="g")
     await t.listen("QG_d", "g")
-    await t.put("a", "b", "c")
-    await t.receive("three", "QG_d", 3)
+    # One at a time: a delivery's pending count depends on whether the next put has overtaken it.
+    for subject in "abc":
+        await t.put(subject)
+        await t.receive(subject, "QG_d", 1)
     await t.info("bound", "c")
 
 

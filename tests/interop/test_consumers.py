@@ -25,8 +25,12 @@ ALLOWED = (
     Allowed("pauses", r"pause_remaining", "a moment"),
     Allowed("", r"config\.metadata\._nats\.ver", "kvcore reports the version of its features"),
     Allowed("", r"config\.metadata\._nats\.level", "kvcore has the JetStream API of level 1"),
+    Allowed(
+        "max_ack_pending: 4 create c",
+        r"delivered\.(consumer|stream)_seq|num_(ack_)?pending",
+        "the reply races with the delivery that the higher limit allows; the next info is compared",
+    ),
 )
-RESTART_ALLOWED = ALLOWED
 
 
 @cache
@@ -80,7 +84,7 @@ def test_consumer_state_after_restart_matches_nats_server(
     require("go")
     tmp = tmp_path_factory.mktemp("stores")
     ours, theirs = (facts_over_a_restart(kind, tmp) for kind in ("kvcore", "nats-server"))
-    found = compare(ours, theirs, RESTART_ALLOWED)
+    found = compare(ours, theirs, ALLOWED)
     assert not found, f"{len(found)} facts differ:\n" + "\n".join(found)
 
 
