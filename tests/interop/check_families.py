@@ -124,6 +124,9 @@ CHECK_DIFFERENCES: tuple[Difference, ...] = (
         "nats-server counts a consumer of its own, that feeds a mirror",
     ),
     Difference(r"^bench ", r"^(?P<time>\d\d:\d\d:\d\d) ", "when it began"),
+    Difference(
+        r"^bench .*--clients", r"\[(?P<client>\d)\] Starting ", "the clients start concurrently"
+    ),
     Difference(r"^bench ", r"stats: (?P<rate>[\d,]+ msgs/sec ~ [\d,.]+ \w+/sec)", "measured"),
     Difference(r"^bench ", r"^  \[\d\] (?P<rate>[\d,]+ msgs/sec ~ [\d,.]+ \w+/sec)", "measured"),
     Difference(r"^bench ", r"(?:min|avg|max|P[\d.]+):? (?P<latency>[\d,.]+[mµu]?s)", "measured"),

@@ -18,6 +18,8 @@ SERVER: tuple[Step, ...] = (
     R("kv add b --history 2"),
     R("kv put b k v"),
     R("kv put b k value"),
+    # Before the second stream: the CLI shows only the last one listed, and the order varies.
+    R(f"server stream-check --stream KV_b {ADMIN}"),
     R("kv add m --storage memory"),
     R("kv put m k v"),
     R("consumer add KV_b c --pull --defaults"),
@@ -54,7 +56,6 @@ SERVER: tuple[Step, ...] = (
     R("server check consumer --stream KV_b --consumer c"),
     R("server check consumer --stream KV_b --consumer missing"),
     R("server check request --subject '$SYS.REQ.USER.INFO'"),
-    R(f"server stream-check --stream KV_b {ADMIN}"),  # one stream, since the order varies
     R(f"server consumer-check {ADMIN}"),
 )
 
