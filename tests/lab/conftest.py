@@ -9,6 +9,7 @@ import pytest
 import kvcourse
 from kvcore.lab import progress_file
 from kvcore.lab.checks import exercise
+from tests.support.kernel import Kernel
 
 SAMPLE = Path(__file__).parents[1] / "support" / "sample"
 
@@ -34,3 +35,10 @@ def signals(request, monkeypatch):
 def sample_course(monkeypatch):
     """Add the sample lessons 90 and 91 to the course."""
     monkeypatch.setattr(kvcourse, "__path__", [*kvcourse.__path__, str(SAMPLE / "kvcourse")])
+
+
+@pytest.fixture(scope="module")
+def shared_kernel():
+    kernel = Kernel()
+    yield kernel
+    kernel.stop()

@@ -4,8 +4,6 @@ import re
 
 import pytest
 
-from tests.support.kernel import Kernel
-
 pytestmark = pytest.mark.slow
 
 SETUP = """
@@ -19,18 +17,11 @@ await kv.put("a", b"1")
 AWAIT = "Is an `await` missing?"
 
 
-@pytest.fixture(scope="module")
-def shared():
-    kernel = Kernel()
-    yield kernel
-    kernel.stop()
-
-
 @pytest.fixture
-def kernel(shared, request):
-    assert not shared.run(SETUP.format(getattr(request, "param", "sim"))).error
-    yield shared
-    assert not shared.run("cluster.close()").error
+def kernel(shared_kernel, request):
+    assert not shared_kernel.run(SETUP.format(getattr(request, "param", "sim"))).error
+    yield shared_kernel
+    assert not shared_kernel.run("cluster.close()").error
 
 
 def last_line(reply):

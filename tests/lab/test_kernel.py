@@ -21,18 +21,11 @@ kv = await client.jetstream().create_key_value(bucket="b")
 """
 
 
-@pytest.fixture(scope="module")
-def shared():
-    kernel = Kernel()
-    yield kernel
-    kernel.stop()
-
-
 @pytest.fixture
-def kernel(shared):
-    assert not shared.run(SETUP).error
-    yield shared
-    left = shared.run("from kvcore.cluster.notebook import SHELL\nSHELL.leave()")
+def kernel(shared_kernel):
+    assert not shared_kernel.run(SETUP).error
+    yield shared_kernel
+    left = shared_kernel.run("from kvcore.cluster.notebook import SHELL\nSHELL.leave()")
     assert left.error == ""
     assert left.stderr == ""
 
