@@ -9,7 +9,6 @@ import pytest
 import kvcourse
 from kvcore.lab import progress_file
 from kvcore.lab.checks import exercise
-from tests.support.kernel import Kernel
 
 SAMPLE = Path(__file__).parents[1] / "support" / "sample"
 
@@ -39,6 +38,8 @@ def sample_course(monkeypatch):
 
 @pytest.fixture(scope="module")
 def shared_kernel():
+    from tests.support.kernel import Kernel  # Pyodide loads this file too, and has no ZeroMQ.
+
     kernel = Kernel()
     yield kernel
     kernel.stop()
