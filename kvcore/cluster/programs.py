@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 _ROOT = Path(__file__).resolve().parents[2]
 _CONNECT = {"verbose": False, "headers": True, "no_responders": True, "protocol": 0}
 _PORTS = range(12_000, 32_000)  # below the kernel's ephemeral port range
+_UNKNOWN_PEER_REASONS = ("peer offline", "miscellaneous issue")  # with and without a route
 
 _allocated_ports: dict[int, None] = {}  # never reused: a killed server needs its port back
 
@@ -108,3 +109,17 @@ def request(
     except (OSError, ValueError):  # timeout, disconnect or invalid JSON
         pass
     return replies
+
+
+def can_place_replicas(url: str) -> bool:
+    """Return whether nats-server's meta leader considers all its peers for a new stream.
+
+    It skips a peer until that peer's first status report, which can arrive after the election.
+    The probe creates nothing: it asks for a tag that no server has, and the error lists the
+    reasons why peers were skipped.
+    """
+    config = {"name": "probe", "placement": {"tags": ["no-such-tag"]}}
+    replies = request(url, "$JS.API.STREAM.CREATE.probe", json.dumps(config).encode())
+    error = replies[0].get("error", {}) if replies else {}
+    reasons = error.get("description", "")
+    return error.get("code") == 400 and not any(text in reasons for text in _UNKNOWN_PEER_REASONS)

@@ -14,7 +14,9 @@ import pytest
 
 from kvcore import executables
 from kvcore.cluster import Cluster, NotSupportedError
+from kvcore.cluster.local import nats_processes
 from kvcore.cluster.local.nats_processes import NoNatsServer
+from kvcore.cluster.programs import can_place_replicas, request
 from kvcore.cluster.remote import run_and_close
 from tests.support.require import require
 from tests.support.retry import retry_until_available
@@ -106,6 +108,37 @@ def test_cluster_stays_available_through_follower_crash():
         await cluster.restart(other)
         assert await value(cluster, "b", "key") == b"after"
         cluster.close()
+
+    asyncio.run(run_and_close(main))
+
+
+def test_startup_waits_until_replicas_can_be_placed(monkeypatch):
+    require("go")
+    answers = [False, False, True]
+    monkeypatch.setattr(nats_processes, "can_place_replicas", lambda _url: answers.pop(0))
+    Cluster.nats_processes(3).close()
+    assert not answers
+
+
+def test_placement_probe_detects_a_peer_without_a_status_report():
+    require("go")
+
+    def list_streams(url):
+        return [reply for reply in request(url, "$JS.API.STREAM.NAMES") if "error" not in reply]
+
+    async def main():
+        cluster = Cluster.nats_processes(3)
+        await bucket(cluster, "b", replicas=3)
+        url = cluster.urls[0]
+        for name in ("n3", "n2", "n1"):
+            await cluster.crash(name)
+        for name in ("n1", "n2"):
+            await cluster.restart(name)
+        eventually(partial(list_streams, url))
+        assert not can_place_replicas(url)
+        await cluster.restart("n3")
+        eventually(partial(can_place_replicas, url))
+        assert eventually(partial(list_streams, url))[0]["streams"] == ["KV_b"]
 
     asyncio.run(run_and_close(main))
 

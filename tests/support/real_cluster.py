@@ -20,7 +20,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from kvcore.cluster.programs import free_ports
+from kvcore.cluster.programs import can_place_replicas, free_ports
 from tests.support import servers
 from tests.support.raw_client import RawClient
 from tests.support.require import program
@@ -189,6 +189,19 @@ def cluster(
         try:
             instance.start(*instance.names)
             instance.settled()
+            if kind == "nats-server":
+                _wait_for_all_peers(instance)
             yield instance
         finally:
             instance.end()
+
+
+def _wait_for_all_peers(instance: ConfiguredCluster) -> None:
+    """Wait until every server can hold a replica. An election needs only a majority."""
+
+    def have_all_joined() -> bool:
+        meta = instance.report(instance.settled(), "jsz")["meta_cluster"]
+        return len(meta.get("replicas", [])) == len(instance.names) - 1
+
+    eventually(have_all_joined, what="all servers in the meta group")
+    eventually(lambda: can_place_replicas(instance.url("n1")), what="all status reports")

@@ -34,7 +34,7 @@ from kvcore.cluster.credentials import CONFIG_FILE, Credentials, check_flags
 from kvcore.cluster.docker import engine, images
 from kvcore.cluster.local.process_group import START_SECONDS
 from kvcore.cluster.local.watchdog import CleanupProcess
-from kvcore.cluster.programs import free_ports, request
+from kvcore.cluster.programs import can_place_replicas, free_ports, request
 from kvcore.cluster.remote import RealCluster
 
 _POLL_SECONDS = 0.02
@@ -141,6 +141,8 @@ class DockerCluster(RealCluster):
                     self._remove_container(name)
         self._wait(lambda: all(self._is_listening(name) for name in names))
         self._wait(self._has_meta_leader)
+        if self._kind == "nats" and servers > 1:
+            self._wait(lambda: can_place_replicas(self._get_url("n1")))
 
     def _create_container(self, name: str) -> Any:
         port, names = self._ports[name], list(self._ports)

@@ -16,6 +16,7 @@ from typing import Any
 
 from kvcore.cluster.local.processes import LocalCluster
 from kvcore.cluster.local.server_process import ServerProcess
+from kvcore.cluster.programs import can_place_replicas
 from kvcore.external_tools import MissingToolError, find_nats_server
 from kvcore.sim.errors import NoTracebackError
 
@@ -55,6 +56,11 @@ class NatsProcessCluster(LocalCluster):
         directory = Path(mkdtemp(prefix="kvcore-nats-"))
         make = partial(NatsServerProcess, program=program)
         super().__init__(servers, directory, flags, make=make, auxiliary=auxiliary)
+
+    def _start(self) -> None:
+        super()._start()
+        if len(self.members) > 1:
+            self._fleet.wait(partial(can_place_replicas, self.urls[0]))
 
     def explain_unsupported(self, method: str) -> str:
         """Return why this backend does not support a method, or "" if it does."""

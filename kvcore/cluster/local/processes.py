@@ -48,10 +48,13 @@ class LocalCluster(RealCluster):
         super().__init__(auxiliary=auxiliary)
         atexit.register(self.close)
         try:
-            self._fleet.start()
+            self._start()
         except BaseException:
             self.close()
             raise
+
+    def _start(self) -> None:
+        self._fleet.start()
 
     @property
     def members(self) -> Sequence[ServerProcess]:
