@@ -36,6 +36,20 @@ _MASKS = (
 
 _ORDER_WATCH_MARKER = f"{inspect.getsource(watch_marker)}\norder_watch_marker()"
 
+# A cluster that has just started may not answer a request to create or open a stream or consumer.
+# These requests are idempotent. Puts and fetches don't use this method, so they are sent only once.
+_RESEND_SETUP_REQUESTS = """
+from nats.js.manager import JetStreamManager
+
+async def resend_on_timeout(*args, send=JetStreamManager._api_request, **options):
+    try:
+        return await send(*args, **options)
+    except TimeoutError:
+        return await send(*args, **options)
+
+JetStreamManager._api_request = resend_on_timeout
+"""
+
 
 def mask(output):
     """Hide names and times, and remove the blank lines that widgets leave."""
@@ -85,12 +99,16 @@ def test_lessons_run_one_after_another_on_an_external_server(tmp_path):
 def test_consumer_failover_gives_the_same_outputs_on_nats_servers():
     require("go")
     notebook = read(find_lesson("10"))
-    _, failover = notebook.cells = [c for c in notebook.cells if c.id in ("setup", "failover")]
+    setup, failover = notebook.cells = [c for c in notebook.cells if c.id in ("setup", "failover")]
     failover.source, count = re.subn(
         r"Cluster.sim\(.*", "Cluster.nats_processes(3)", failover.source
     )
     assert count == 1
-    assert_outputs_match("10", run(notebook))
+    setup.source += _RESEND_SETUP_REQUESTS
+    after = run(notebook)
+    traceback = [line for out in after.cells[-1].outputs for line in out.get("traceback", [])]
+    assert not traceback, "\n".join(traceback)
+    assert_outputs_match("10", after)
 
 
 def assert_outputs_match(lesson, notebook):
