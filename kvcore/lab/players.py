@@ -1,28 +1,30 @@
 """Show a cluster as an interactive animation, in a notebook or as an HTML page.
 
-Where widgets are unavailable, as in a saved notebook, a static diagram shows the last state.
+Where widgets are unavailable, as in a saved notebook, a static diagram shows the logs.
 """
 
+from bisect import insort
+from collections.abc import Iterable, Mapping
 from pathlib import Path
+from typing import Any
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.diagrams.servers import group_name, require_simulated, server_cards
+from kvcore.lab.diagrams.servers import group_name, require_simulated
 from kvcore.lessons import write_atomically
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.player.events import EventReader
 from kvcore.player.page import render_page
-from kvcore.player.recording import Recording
+from kvcore.player.recording import PlayerEvent, Recording
 from kvcore.player.replica_table import ReplicaTable
-from kvcore.player.state import PlayerState, build_table, state_after
-from kvcore.sim.hosts.views import META
+from kvcore.player.state import build_table, state_after
 from kvcore.testing.failure import ScenarioFailure
 from kvcore.testing.recording import record_scenario
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.viz.figure import Picture, has_widgets, show_html, show_widget
-from kvcore.viz.servercard import ServerState, state_cards
+from kvcore.viz.serverlogs import LogEntry, ServerLog, server_logs
 
 _LEAD_IN_NS = SECOND_NS  # lead-in before the first operation of a violation
 
@@ -53,9 +55,8 @@ class ClusterPlayer:
         return build_table(state, recording.shown_group).text()
 
     def _ipython_display_(self) -> None:
-        group = self._reader.recording.shown_group
-        bucket = "" if group == META else group.removeprefix("KV_")
-        still = server_cards(self._cluster, bucket).html()
+        self._reader.read()
+        still = _draw_logs(self._reader.recording, self._reader.recording.end).html()
         if has_widgets():
             from kvcore.player.widget import PlayerWidget
 
@@ -89,8 +90,7 @@ class RunPlayer:
 
     def _ipython_display_(self) -> None:
         recording = self._recording
-        state = state_after((event.change for event in recording.events), recording.state)
-        still = _draw_cards(state, recording.shown_group).html()
+        still = _draw_logs(recording, recording.find_violation() or recording.end).html()
         if has_widgets():
             from kvcore.player.widget import RecordedWidget
 
@@ -139,8 +139,8 @@ def player(
 def _record_fault_run(outcome: FaultRunResult) -> Recording:
     assert outcome.simulation is not None, "the run has not ended"
     simulation = outcome.simulation
-    evidence = [violation.operations for violation in outcome.violations if violation.operations]
-    operations = evidence[-1] if evidence else ()  # linearizability comes last
+    evidence = [violation for violation in outcome.violations if violation.operations]
+    operations = evidence[-1].operations if evidence else ()  # linearizability comes last
     since = min((operation.began for operation in operations), default=0) - _LEAD_IN_NS
     start = simulation.now - simulation.elapsed
     since = max(since, start)
@@ -150,38 +150,51 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
     recording.events = [  # omit the shutdown at the end of the run
         event for event in recording.events if event.kind != "fault" or event.at < recording.end
     ]
+    if not outcome.violations:
+        return recording
     if operations:
-        recording.shown = reader.microseconds(
-            max(operation.ended or operation.began for operation in operations)
-        )
+        moment = max(operation.ended or operation.began for operation in operations)
     elif outcome.error_seconds is not None:
-        recording.shown = reader.microseconds(start + round(outcome.error_seconds * SECOND_NS))
-    elif outcome.violations:
-        recording.shown = recording.end
+        moment = start + round(outcome.error_seconds * SECOND_NS)
+    else:
+        moment = simulation.now
+    recording.shown = reader.microseconds(moment)
+    violation = evidence[-1] if evidence else outcome.violations[0]
+    event = PlayerEvent(recording.shown, "violation", f"Violation: {violation.text}")
+    insort(recording.events, event, key=lambda each: each.at)
     return recording
 
 
-def _draw_cards(state: PlayerState, group: str) -> Picture:
-    """Draw a status card for each server's replica of a Raft group."""
+def _draw_logs(recording: Recording, at: int) -> Picture:
+    """Draw the logs that the player shows at a time, in microseconds."""
+    state = state_after(
+        (each.change for each in recording.events if each.at <= at), recording.state
+    )
+    group = recording.shown_group
     replicas = state.get("groups", {}).get(group, {}).get("replicas", {})
-    cards = []
-    for name, machine in state["machines"].items():
-        replica = replicas.get(name, {"role": "no replica"})
-        status = "" if machine["state"] == "up" else machine["state"]
-        card = ServerState(
-            name,
-            replica["role"],
-            replica.get("term", 0),
-            log_end=replica.get("last", 0),
-            commit=replica.get("commit", 0),
-            engine="?",
-            unsynced=None,
-            down=status not in ("", "paused"),
-            status=status,
-        )
-        cards.append(card)
-    sides = {
-        tuple(peer for peer in state["machines"] if peer == name or peer not in others): None
-        for name, others in state.get("partition", {}).items()
-    }
-    return state_cards(cards, partition=tuple(sides))
+    rows = [
+        _build_row(name, machine["state"], replicas[name], recording.texts.get(group, {}))
+        for name, machine in state.get("machines", {}).items()
+        if "role" in replicas.get(name, {})
+    ]
+    return server_logs(rows, title=f"The servers' logs at {at / 1e6:.3f} s")
+
+
+def _build_row(
+    name: str, status: str, replica: Mapping[str, Any], texts: Mapping[str, str]
+) -> ServerLog:
+    def list_entries(terms: Iterable[tuple[str, int]]) -> tuple[LogEntry, ...]:
+        positions = sorted((int(index), term) for index, term in terms)
+        return tuple(LogEntry(i, term, texts.get(f"{i}.{term}", "")) for i, term in positions)
+
+    log = replica.get("log", {}).items()
+    return ServerLog(
+        name,
+        list_entries(log),
+        replica.get("commit", 0),
+        replica["role"],
+        replica.get("term", 0),
+        truncated=list_entries(replica.get("truncated", {}).items() - log),
+        down=status not in ("up", "paused"),
+        removal_label="lost",
+    )

@@ -3,6 +3,7 @@
 Notebooks open it with `kvcore.lab.player`. Only `widget.py` needs Jupyter.
 
     events.py         converts the simulator's trace to player events
+    calls.py          does the same for client traffic
     call_text.py      describes client calls
     message_text.py   describes messages
     bucket.py         computes a bucket's values from applied entries
@@ -13,7 +14,10 @@ Notebooks open it with `kvcore.lab.player`. Only `widget.py` needs Jupyter.
     replica_table.py  the substitute for real servers
     markup.js         builds HTML, and escapes every value
     playback.js       seeks through a recording
-    picture.js        draws a state
-    player.js         controls, event list and table
+    steps.js          groups events into captioned steps, and sets their pace
+    geometry.js       places servers, clients, walls and labels
+    scene.js          draws the servers, clients and messages
+    logs.js           draws the logs
+    player.js         the caption and the controls
     live.js           sends commands to the kernel
 """

@@ -7,37 +7,44 @@ Example:
 """
 
 import re
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from kvcore.limits import PLAYED_RECORDS_COUNT, SECOND_NS, Nanos
 from kvcore.player.bucket import CommittedBucket
-from kvcore.player.call_text import describe
+from kvcore.player.calls import CALL_ENDS, CALL_KINDS, CallReader
 from kvcore.player.message_text import (
-    GAVE_UP,
+    MessageText,
     describe_read_check,
-    describe_request,
-    describe_rpc,
-    describe_timeout,
+    describe_replication,
+    describe_vote,
+    explain_refusal,
+    format_range,
 )
 from kvcore.player.recording import PlayerEvent, Recording, RecordingOffset
 from kvcore.player.state import StatePatch, prune_state, state_after
-from kvcore.sim.network.client_traffic import ClientTraffic, WatchDelivery
-from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.tracing.peer_messages import MessageReader
+from kvcore.sim.tracing.peer_messages import MessageReader, TracedMessage
 from kvcore.sim.tracing.traced_replica import STATUS_AFTER, TracedReplica
 from kvcore.trace import Field, Trace, read_int
 from kvcore.viz.replay import sides_of
 
 _MICROSECOND_NS = 1000
 _REJECTED = "✗ "  # prefix of a committed entry whose write was rejected
-CALL_KINDS = ("request", "answer", "answered", "closed")  # event kinds of client calls
-VOTE_REJECTED = "refused VoteReply"  # event kind of a vote rejected for a new reason
-_WRITE = re.compile(r"\$KV\.([^.]+)\.(.+)")
-_READ = re.compile(r"\$JS\.API\.(STREAM\.MSG|DIRECT)\.GET\.KV_")
+VOTE_REJECTED = "refused VoteReply"
+_WRITE = re.compile(r"\$KV\.(?P<bucket>[^.]+)\.")
+_READ = re.compile(r"\$JS\.API\.(STREAM\.MSG|DIRECT)\.GET\.KV_(?P<bucket>[^.]+)")
+_STATUS_TEXTS = {  # singular and plural
+    "crash": ("crashes; what it wrote stays on its disk", "crash"),
+    "refused": ("refuses to start with the data on its disk", "refuse to start"),
+    "shut-down": ("shuts down", "shut down"),
+    "power-cut": ("loses power; what it had not synced may be lost", "lose power"),
+    "pause": ("is paused, and falls silent", "are paused"),
+    "resume": ("resumes, and reads the messages that arrived meanwhile", "resume"),
+    "start": ("starts", "start"),
+}
 
 
 class EventReader:
@@ -56,18 +63,20 @@ class EventReader:
         self._buckets = defaultdict[str, CommittedBucket](CommittedBucket)  # by group
         self._commits: dict[str, PlayerEvent] = {}  # the latest, by group
         self._starts: dict[str, PlayerEvent] = {}  # the latest, by server
+        self._statuses: dict[str, str] = {}  # by server
         policies = [host.sync_policy for host in simulation.hosts.values()]
         self._disk_suffix = " on disk" if set(policies) == {"always"} else ""
         self._in_flight: dict[tuple[str, str, Field], list[PlayerEvent]] = {}
         self._beats: dict[tuple[str, str, Field], int] = {}  # offsets into `recording.beats`
         self._messages = MessageReader()
-        # The latest vote request and rejection, by (group, sender, receiver).
-        self._vote_requests: dict[tuple[str, str, str], Mapping[str, Field]] = {}
-        self._rejections: dict[tuple[str, str, str], str] = {}
+        # The latest request, by (group, sender, receiver, RPC).
+        self._requests: dict[tuple[str, str, str, str], Mapping[str, Field]] = {}
+        self._votes = defaultdict[tuple[str, str], set[str]](set)  # by group and candidate
+        self._acked: dict[tuple[str, int], int] = {}  # by any follower, by group and term
         self._repeated: dict[int, str] = {}  # texts of retries, shown only if they are delivered
         self._earliest = 0  # the time of the first event that this `read` changes
         self._first_beat = 0
-        self._calls = _CallReader(self.microseconds)
+        self._calls = CallReader(self.microseconds)
         self.recording = Recording(tuple(simulation.hosts), simulation.seed, group=group)
         if since:
             self.recording.shown = self.microseconds(since)
@@ -91,7 +100,8 @@ class EventReader:
             self._handle_record(record)
         self._mark = records.newest
         recording.events += calls
-        recording.events.sort(key=lambda event: event.at)
+        # A fault at the instant when a call returns is the next line of the same program.
+        recording.events.sort(key=lambda event: (event.at, event.kind not in CALL_ENDS))
         if is_first and self._since:
             self._fold_early_events()
         recording.end = self.microseconds(self._simulation.now)
@@ -152,9 +162,7 @@ class EventReader:
             case "partition" | "cut" | "heal":
                 self._on_network_change(record)
             case "deadline" if record.time >= self._since - SECOND_NS:
-                group = self.recording.timers.setdefault(str(record.fields["group"]), {})
-                until = self.microseconds(read_int(record.fields, "at"))
-                group.setdefault(record.server, []).extend((self.microseconds(record.time), until))
+                self._on_deadline(record)
             case "sync":
                 self._on_sync(record)
             case "role" | "vote" | "append" | "truncate" | "commit" | "step-down":
@@ -165,28 +173,18 @@ class EventReader:
                 rules = str(record.fields["rules"]).replace(" ", ", ")
                 self._add_event(record, "rule", f"{record.server} switches rules: {rules}")
             case "election-timeout":
-                text = "has not heard from a leader: its election timer expired"
-                if leader := record.fields.get("disconnected"):
-                    text = f"campaigns early: its connection to the leader, {leader}, has closed"
-                self._add_event(record, "timeout", f"{record.server} {text}")
+                self._on_election_timeout(record)
 
     # Machines and the network.
 
     def _on_server_status(self, record: Trace) -> None:
         name = record.server
-        state = STATUS_AFTER[record.kind]
-        descriptions = {
-            "crash": f"{name} crashes; what it wrote stays on its disk",
-            "refused": f"{name} refuses to start with the data on its disk",
-            "shut-down": f"{name} shuts down",
-            "power-cut": f"{name} loses power; what it had not synced may be lost",
-            "pause": f"{name} is paused; its connections stay open",
-            "resume": f"{name} resumes",
-            "start": f"{name} starts",
-        }
+        state = self._statuses[name] = STATUS_AFTER[record.kind]
+        singular, plural = _STATUS_TEXTS[record.kind]
         change: dict[str, Any] = {"machines": {name: {"state": state}}}
         kind = "start" if state == "up" else "fault"
-        event = self._add_event(record, kind, descriptions[record.kind], change=change)
+        event = self._add_event(record, kind, f"{name} {singular}", change=change)
+        event.shared = "", name, f" {plural}"
         if record.kind == "start":
             self._starts[name] = event
             groups = [group for group, server in self._replicas if server == name]
@@ -209,15 +207,15 @@ class EventReader:
             self._add_event(record, "fault", text, change={"cuts": {sender: {to: True}}})
             return
         sides = sides_of(record)
-        text = "Network partition: " + " ‖ ".join(" ".join(side) for side in sides)
+        text = "A partition splits the network: " + " ‖ ".join(", ".join(side) for side in sides)
         pairs: dict[str, Any] = {
             name: {other: True for others in sides if others is not side for other in others}
             for side in sides
             for name in side
         }
         # An earlier partition ends: its pairs are deleted first.
-        self._add_event(record, "fault", "", change={"partition": None})
-        self._add_event(record, "fault", text, change={"partition": pairs})
+        self._add_event(record, "fault", text, change={"partition": None})
+        self._add_event(record, "fault", change={"partition": pairs})
 
     # Consensus.
 
@@ -231,17 +229,17 @@ class EventReader:
             case "role":
                 self._on_role_change(record, replica)
             case "step-down":
-                self._add_event(record, "role", f"{name} steps down: {fields.get('reason')}")
+                is_alone = fields.get("reason") == "lost quorum"
+                reason = "no majority answers it" if is_alone else "it has seen a higher term"
+                self._add_event(record, "step-down", f"{name} steps down as leader: {reason}")
             case "vote":
-                term, to = read_int(fields, "term"), str(fields["to"])
                 replica.apply(record)
-                whom = "itself" if to == name else to
-                replicas: dict[str, Any] = {name: {"vote": to, "term": term}}
-                replicas.setdefault(to, {})["votes"] = {name: True}
-                change = {"groups": {group: {"replicas": replicas}}}
-                self._add_event(
-                    record, "vote", f"{name} votes for {whom} in term {term}", change=change
-                )
+                change: dict[str, Any] = {"vote": replica.voted_for, "term": replica.term}
+                text = ""  # a vote for another server is described when it is sent
+                if replica.voted_for == name:
+                    self._votes[group, name].add(name)
+                    text, change["votes"] = f"{name} votes for itself", {name: True}
+                self._add_event(record, "vote", text, change=self._build_patch(record, change))
             case "append":
                 self._on_append(record, replica)
             case "truncate":
@@ -253,56 +251,60 @@ class EventReader:
         group = str(record.fields["group"])
         return {"groups": {group: {"replicas": {record.server: fields}}}}
 
+    def _on_deadline(self, record: Trace) -> None:
+        group = str(record.fields["group"])
+        times = self.recording.timers.setdefault(group, {}).setdefault(record.server, [])
+        times += self.microseconds(record.time), self.microseconds(read_int(record.fields, "at"))
+
+    def _on_election_timeout(self, record: Trace) -> None:
+        name, group = record.server, str(record.fields["group"])
+        times = self.recording.timers.get(group, {}).get(name)
+        if leader := record.fields.get("disconnected"):
+            text = f"{name} campaigns early: its connection to the leader, {leader}, has closed"
+            self._add_event(record, "campaign", text)
+        elif times and times[-2] < times[-1] <= self.microseconds(record.time):
+            self._add_event(record, "timeout", f"{name}'s timer expires")
+        # Otherwise the bucket is new, or the leader has handed over.
+
     def _on_role_change(self, record: Trace, replica: TracedReplica) -> None:
-        name, role, term = (
-            record.server,
-            str(record.fields["role"]),
-            read_int(record.fields, "term"),
-        )
-        is_new_term = term > replica.term
-        is_notable = role != "follower" or replica.role != "follower"
+        name, group, before = record.server, str(record.fields["group"]), replica.term
         replica.apply(record)
-        descriptions = {
-            "leader": f"{name} becomes leader in term {term}: a majority voted for it",
-            "candidate": f"{name} starts an election in term {term}",
-            "pre-candidate": f"{name} starts a pre-vote to see whether it could win",
-            "follower": f"{name} is a follower again, in term {term}",
-        }
+        role, term = replica.role, replica.term
         change: dict[str, Any] = {"role": role, "term": term}
-        if role != "leader":
-            change["votes"] = None
-        if is_new_term:
+        if term > before:
             change["vote"] = None
-        if is_new_term or role == "leader":
+        if term > before or role == "leader":
             change["refusals"] = None
-        kind = "election" if role == "leader" else "role"
-        self._add_event(
-            record,
-            kind,
-            descriptions[role] if is_notable else "",
-            change=self._build_patch(record, change),
-        )
+        votes = self._votes.pop((group, name), ())
+        if role == "leader":
+            kind, text = "election", f"{name} becomes leader in term {term}"
+            if len(votes) > 1:  # a custom class may lead without an election
+                count = sum(each == group for each, _ in self._replicas)
+                text += f", with {len(votes)} of {count} votes"
+        else:
+            kind, change["votes"] = role, None
+            text = f"{name} starts an election in term {term}" if role == "candidate" else ""
+        self._add_event(record, kind, text, change=self._build_patch(record, change))
 
     def _on_append(self, record: Trace, replica: TracedReplica) -> None:
         fields, group = record.fields, str(record.fields["group"])
         first, last, term = (read_int(fields, name) for name in ("first", "last", "term"))
-        entries = dict.fromkeys(range(first, last + 1), term)
         replica.apply(record)
-        change = {"log": {str(index): term for index in entries}, "last": last}
-        event = self._add_event(
-            record,
-            "append",
-            f"{record.server} appends {_format_range(first, last)}",
-            change=self._build_patch(record, change),
-        )
-        if first == last:
-            text = self.recording.texts.get(group, {}).get(f"{first}.{term}", "")
-            event.text = f"{event.text} {text}".rstrip()
+        change = {"log": {str(index): term for index in range(first, last + 1)}, "last": last}
+        event = self._add_event(record, "append", change=self._build_patch(record, change))
+        if replica.role == "leader":  # a follower's entry appears when the arrow arrives
+            label = self.recording.texts.get(group, {}).get(f"{first}.{term}", "")
+            entries = f"#{first} {label}" if first == last else format_range(first, last)
+            event.text = f"{record.server} appends {entries}".rstrip()
+            if first == last and label == "no-op" and replica.log.get(first - 1) != term:
+                event.text = f"{record.server} begins its term with the empty entry #{first}"
 
     def _on_truncate(self, record: Trace, replica: TracedReplica) -> None:
         group, start = str(record.fields["group"]), read_int(record.fields, "from")
         removed = {index: term for index, term in replica.log.items() if index >= start}
-        status = "it was committed, but" if start <= replica.commit else "never committed, and"
+        status = (
+            "it was committed, but" if start <= replica.commit else "it was never committed, and"
+        )
         replica.apply(record)
         change, labels = _describe_loss(removed, self.recording.texts.get(group, {}))
         change |= {"last": replica.last, "synced": replica.synced, "commit": replica.commit}
@@ -315,32 +317,31 @@ class EventReader:
         label = self.recording.texts.get(group, {}).get(f"{index}.{term}", "")
         replica.apply(record)
         change = self._build_patch(record, {"commit": index})
-        if self._buckets[group].effects.get(index, {}).get("term") == term:
-            text = f"{record.server} learns that #{index} is committed"
-            self._add_event(record, "learn", text, change=change)
-        elif (index, label) == (1, "members"):
-            text = f"{record.server} begins its log with the list of members"
-            self._add_event(record, "learn", text, change=change)
+        if (index, label) == (1, "members"):  # every log begins with it
+            self._add_event(record, "learn", change=change)
+        elif self._buckets[group].effects.get(index, {}).get("term") == term:
+            fact = f"that #{index} is committed"
+            text, shared = f"{record.server} learns {fact}", ("", record.server, f" learn {fact}")
+            self._add_event(record, "learn", text, change=change, shared=shared)
         else:
-            text = f"#{index} {label} is committed{self._explain_commit(group, index, term)}"
-            self._commits[group] = self._add_event(record, "commit", text, change=change)
+            kind, reason = self._explain_commit(group, index, term, replica.term)
+            text = f"{record.server} commits #{index} {label}".rstrip() + reason
+            self._commits[group] = self._add_event(record, kind, text, change=change)
 
-    def _explain_commit(self, group: str, index: int, term: int) -> str:
-        """Explain why an entry is committed; a learner's rule may commit without a majority."""
-        replicas = {
-            name: replica
-            for (group_name, name), replica in self._replicas.items()
-            if group_name == group
-        }
+    def _explain_commit(self, group: str, index: int, term: int, now_term: int) -> tuple[str, str]:
+        """Return a commit's event kind and reason; a learner's rule may not wait for a majority."""
+        replicas = {name: each for (of, name), each in self._replicas.items() if of == group}
         if len(replicas) == 1:
-            return ": there is only one replica"
+            return "commit", ": there is only one replica"
         holders = [name for name, replica in replicas.items() if replica.log.get(index) == term]
-        if 2 * len(holders) > len(replicas):
-            synced = [name for name in holders if replicas[name].synced >= index]
-            return (
-                f": a majority has it{self._disk_suffix if 2 * len(synced) > len(replicas) else ''}"
-            )
-        return f", though only {' and '.join(holders)} {'has' if len(holders) == 1 else 'have'} it"
+        if 2 * len(holders) <= len(replicas):
+            verb = "has" if len(holders) == 1 else "have"
+            return "minority commit", f", though only {' and '.join(holders)} {verb} it"
+        if self._acked.get((group, now_term), index) < index:
+            return "early commit", ", though no follower has confirmed it yet"
+        synced = [name for name in holders if replicas[name].synced >= index]
+        suffix = self._disk_suffix if 2 * len(synced) > len(replicas) else ""
+        return "commit", f": a majority has it{suffix}"
 
     def _on_sync(self, record: Trace) -> None:
         changed = {}
@@ -370,7 +371,7 @@ class EventReader:
                 self._replicas.pop((group, record.server), None)
                 change = {"replicas": {record.server: None}, "values": self._revert_lost(group)}
                 text = f"{record.server} deletes its replica"
-                self._add_event(record, "role", text, change={"groups": {group: change}})
+                self._add_event(record, "removal", text, change={"groups": {group: change}})
 
     def _on_effect(self, record: Trace, group: str) -> None:
         if not (values := self._buckets[group].apply(record.fields)):
@@ -392,12 +393,12 @@ class EventReader:
         change |= {"last": replica.last, "synced": replica.synced, "commit": replica.commit}
         if cause == "start":
             kind = "loss" if lost else "learn"
-            text = f"{name} restarts without {labels}: not on its disk" if lost else ""
+            text = f"{name} has lost {labels}, which had not reached its disk" if lost else ""
             self._restore_role(record, group)
         else:
             change["truncated"] = None
             action = "discards its log" if cause == "wipe" else "installs a snapshot"
-            kind, text = "learn", f"{name} {action} to catch up with the leader"
+            kind, text = "snapshot", f"{name} {action} to catch up with the leader"
         patch = {"replicas": {name: change}, "values": self._revert_lost(group)}
         self._add_event(record, kind, text, change={"groups": {group: patch}})
 
@@ -415,82 +416,80 @@ class EventReader:
 
     def _on_send(self, record: Trace) -> None:
         message = self._messages.begin(record)
-        fields, group, to, chunk = message.fields, message.group, message.receiver, message.chunk
         if not message.rpc:
-            self._on_forward(record, chunk)
+            self._on_forward(message)
             return
-        if message.is_heartbeat:
-            if chunk not in self._beats:
-                self._beats[chunk] = len(self.recording.beats)
-                servers = self.recording.servers
-                endpoints = servers.index(record.server), servers.index(to)
-                self.recording.beats += [self.microseconds(record.time), None, *endpoints]
-            return
-        label, text = describe_rpc(record.server, to, fields, self._disk_suffix)
-        if message.is_empty:
-            label, text = describe_read_check(record.server, to, fields)
-        kind, change, repeated = str(fields["rpc"]), {}, ""
-        if kind == "RequestVote":
-            before = self._vote_requests.get((group, record.server, to), {})
-            self._vote_requests[group, record.server, to] = fields
-            if all(before.get(name) == fields[name] for name in ("term", "pre", "last_index")):
-                text, repeated = "", text  # hide a partitioned server's endless retries
-        elif kind == "VoteReply" and not fields["ok"]:
-            reason = self._explain_rejected_vote(group, record.server, to, read_int(fields, "term"))
-            text += f", because {reason}" if reason else ""
-            if self._rejections.get((group, record.server, to)) != text:  # a new reason
-                self._rejections[group, record.server, to] = text
-                kind = VOTE_REJECTED
-            refusals = {to: {"refusals": {record.server: reason or "no"}}}
-            change = {"groups": {group: {"replicas": refusals}}}
-        event = self._add_event(
-            record, kind, text, change=change, sender=record.server, receiver=to, label=label
-        )
-        if repeated:
-            self._repeated[id(event)] = repeated
-        self._in_flight.setdefault(chunk, []).append(event)
+        request = message.group, message.sender, message.receiver, message.rpc
+        before, self._requests[request] = self._requests.get(request, {}), message.fields
+        if message.rpc == "RequestVote":
+            event = self._add_message(message, message.rpc, describe_vote(message, ""))
+            if all(before.get(key) == message.fields[key] for key in ("term", "pre", "last_index")):
+                # Hide a partitioned server's endless retries.
+                self._repeated[id(event)], event.text = event.text, ""
+        elif message.rpc == "VoteReply":
+            self._on_vote_reply(message)
+        elif not message.is_empty:
+            self._on_replication(message)
+        elif message.confirms_read and self._calls.is_reading(message.sent):
+            self._add_message(message, f"read {message.rpc}", describe_read_check(message))
+        elif message.chunk not in self._beats:
+            self._beats[message.chunk] = len(self.recording.beats)
+            endpoints = map(self.recording.servers.index, (message.sender, message.receiver))
+            self.recording.beats += [self.microseconds(message.sent), None, *endpoints]
 
-    def _explain_rejected_vote(self, group: str, voter: str, candidate: str, term: int) -> str:
-        """Infer from the voter's log and vote why it rejected a vote request."""
-        request = self._vote_requests.get((group, candidate, voter))
-        if request is None:
-            return ""
+    def _add_message(self, message: TracedMessage, kind: str, words: MessageText) -> PlayerEvent:
+        event = PlayerEvent(
+            self.microseconds(message.sent),
+            kind,
+            group=message.group,
+            sender=message.sender,
+            receiver=message.receiver,
+            **words._asdict(),
+        )
+        self.recording.events.append(event)
+        self._in_flight.setdefault(message.chunk, []).append(event)
+        return event
+
+    def _on_replication(self, message: TracedMessage) -> None:
+        key = message.group, message.receiver, message.sender, "AppendEntries"
+        term = read_int(self._requests.get(key, message.fields), "term")
+        is_stale = term < read_int(message.fields, "term")
+        refusal = f"term {term} is over" if is_stale else "their logs don't match yet"
+        kind = message.rpc if message.fields.get("ok", True) else f"refused {message.rpc}"
+        self._add_message(message, kind, describe_replication(message, self._disk_suffix, refusal))
+
+    def _on_vote_reply(self, message: TracedMessage) -> None:
+        group, voter, candidate = message.group, message.sender, message.receiver
+        if message.fields["ok"]:
+            event = self._add_message(message, message.rpc, describe_vote(message, ""))
+            role = self._get_replica(group, candidate).role
+            if message.fields["pre"] and role != "pre-candidate":
+                event.text = ""  # the pre-vote is already decided
+            elif role == "leader":
+                event.text, event.shared = f"{event.text}, which has already won", ()
+            return
+        request = self._requests.get((group, candidate, voter, "RequestVote"))
         replica = self._get_replica(group, voter)
-        own = replica.log.get(replica.last, 0), replica.last
-        other = read_int(request, "last_term"), read_int(request, "last_index")
-        if own[0] >= (asked := read_int(request, "term")):
-            return f"the request is out of date: a leader was already elected in term {asked}"
-        if own > other and own[0] == other[0]:
-            return f"the log of {candidate} lacks {_format_range(other[1] + 1, own[1])}"
-        if own > other:
-            return f"its log ends in term {own[0]}, and that of {candidate} in term {other[0]}"
-        if term > read_int(request, "term"):
-            return f"it is already in term {term}"
-        if replica.term == term and replica.voted_for not in ("", candidate):
-            return f"it voted for {replica.voted_for} in term {term}"
-        return "it still hears from a leader"
+        reason = explain_refusal(replica, candidate, request) if request else ""
+        event = self._add_message(message, VOTE_REJECTED, describe_vote(message, reason))
+        refusals = {candidate: {"refusals": {voter: reason or "no"}}}
+        event.change = {"groups": {group: {"replicas": refusals}}}
 
-    def _on_forward(self, record: Trace, chunk: tuple[str, str, Field]) -> None:
+    def _on_forward(self, message: TracedMessage) -> None:
         """Add an event for a request forwarded to the leader, or for its reply."""
-        subject, to = str(record.fields.get("subject", "")), str(record.fields["to"])
-        if record.fields.get("frame") != "message":
+        if message.fields.get("frame") != "message":
             return
+        subject, sender, to = str(message.fields["subject"]), message.sender, message.receiver
         if subject in self._calls.clients:
-            client, label = self._calls.clients[subject], "reply"
-            text = f"{record.server} forwards the reply for {client} to {to}"
-        elif write := _WRITE.fullmatch(subject):
-            label = f"put {write[2]}"
-            text = f"{record.server} forwards the put of {write[2]} to {to}"
-            if self._get_replica(f"KV_{write[1]}", record.server).role == "leader":
-                text += f" too: it doesn't know yet that {to} is no longer the leader"
-        elif _READ.match(subject):
-            label, text = "read", f"{record.server} forwards the read to {to}"
-        else:
-            return
-        event = self._add_event(
-            record, "passed", text, sender=record.server, receiver=to, label=label
-        )
-        self._in_flight.setdefault(chunk, []).append(event)
+            words = MessageText("reply", f"{sender} sends the result to {to}")
+            self._add_message(message, "forwarded answer", words)
+        elif match := _WRITE.match(subject) or _READ.match(subject):
+            group, label = f"KV_{match['bucket']}", "write" if match.re is _WRITE else "read"
+            own, other = (self._replicas.get((group, n), TracedReplica()) for n in (sender, to))
+            # Routing also sends copies to other subscribed servers, which ignore them.
+            if own.role != "leader" and other.role == "leader" and other.term >= own.term:
+                words = MessageText(label, f"{sender} forwards the {label} to the leader, {to}")
+                self._add_message(message, "forward", words).group = group
 
     def _on_delivery(self, record: Trace) -> None:
         messages = self._messages.finish(record)
@@ -504,152 +503,26 @@ class EventReader:
         for event in self._in_flight.pop(chunk, []):
             event.until, event.is_lost = self.microseconds(record.time), is_lost
             text = self._repeated.pop(id(event), "")
-            if not is_lost:  # a delivered retry gets a reply, so show it
-                event.text = event.text or text
+            if not is_lost and self._statuses.get(event.receiver) != "paused":
+                event.text = event.text or text  # this retry gets a reply, so show it
             self._earliest = min(self._earliest, event.at)
+        for message in messages:
+            if not is_lost and message.fields.get("ok"):
+                self._count_reply(record, message)
 
-
-class _CallReader:
-    """A reader that converts client requests, replies and watch updates to player events."""
-
-    def __init__(self, to_micros: Callable[[Nanos], int], first: int = 0) -> None:
-        self._to_micros = to_micros
-        self._first = first  # the number of the first call
-        self._pending: dict[int, Exchange] = {}
-        self.clients: dict[str, str] = {}  # client names, by reply subject
-        self._calls: dict[str, list[str]] = {}  # the numbers of a client's calls
-        self._abandoned: set[int] = set()  # the numbers of pending calls that timed out
-        self._last_timeouts: dict[str, Nanos] = {}  # by client
-        self._exchange_count = 0
-        self._send_times: list[Nanos] = []  # when each call began
-        self._delivery_count = 0
-
-    def forked(self, to_micros: Callable[[Nanos], int]) -> "_CallReader":
-        """Return a reader for a forked simulation that continues the call numbering."""
-        return _CallReader(to_micros, self._first + self._exchange_count)
-
-    def read(self, traffic: ClientTraffic, closed: Mapping[str, Nanos]) -> list[PlayerEvent]:
-        """Return the new events; `closed` maps client names to the times they closed."""
-        exchanges, deliveries = traffic.exchanges(), traffic.deliveries()
-        events: list[PlayerEvent] = []
-        for index in range(self._exchange_count, len(exchanges)):
-            self._send_times.append(exchanges[index].sent)
-            timeout = traffic.find_timeout(exchanges[index])
-            events += self._on_request(self._first + index, exchanges[index], timeout)
-        self._exchange_count = len(exchanges)
-        for number, exchange in list(self._pending.items()):
-            timeout = traffic.find_timeout(exchange)
-            if timeout is not None and number not in self._abandoned:
-                self._abandoned.add(number)
-                if str(number) in self._calls.get(exchange.client, ()):  # unless it has closed
-                    events.append(self._on_timeout(number, exchange, timeout))
-            if exchange.received is not None:
-                del self._pending[number]
-                events += self._on_reply(number, exchange)
-        events += [
-            self._on_watch_update(delivery) for delivery in deliveries[self._delivery_count :]
-        ]
-        for name in [name for name in closed if name in self._calls]:
-            calls = dict.fromkeys(self._calls.pop(name))
-            change = {"clients": {name: None}, "operations": calls}
-            # A client that lost its connection closes only after its calls have timed out.
-            at = max(closed[name], self._last_timeouts.get(name, 0))
-            events.append(PlayerEvent(self._to_micros(at), "closed", change=change))
-        # At equal times, a reply comes before the client's next request.
-        return sorted(events, key=lambda event: (event.at, event.kind == "request"))
-
-    def _on_timeout(self, number: int, exchange: Exchange, at: Nanos) -> PlayerEvent:
-        self._last_timeouts[exchange.client] = max(at, self._last_timeouts.get(exchange.client, 0))
-        change = _build_call_patch(number, exchange, GAVE_UP)
-        text = describe_timeout(exchange)
-        return PlayerEvent(self._to_micros(at), "answered", text, change=change)
-
-    def _on_request(
-        self, number: int, exchange: Exchange, timeout: Nanos | None
-    ) -> list[PlayerEvent]:
-        if not (text := describe_request(exchange)):
-            return []
-        is_late = timeout is not None and timeout <= exchange.sent
-        result = GAVE_UP if is_late else {"outcome": "unknown", "answer": ""}
-        change = _build_call_patch(number, exchange, result)
-        suffix = ": it has given up, but the request was still in its buffer" if is_late else ""
-        self._pending[number] = exchange
-        self._calls.setdefault(exchange.client, []).append(str(number))
-        self.clients[exchange.reply_to] = exchange.client
-        request = PlayerEvent(
-            self._to_micros(exchange.sent),
-            "request",
-            f"{exchange.client} {text}, through {exchange.server}{suffix}",
-            change=change,
-            sender=exchange.client,
-            receiver=exchange.server,
-            label=text.partition(" ")[2] or text,
-            until=self._to_micros(exchange.sent if exchange.arrived is None else exchange.arrived),
-            is_lost=exchange.arrived is None,
-        )
-        return [request]
-
-    def _on_watch_update(self, delivery: WatchDelivery) -> PlayerEvent:
-        """Build a watch update's event, numbered to sort between the surrounding calls."""
-        self._delivery_count += 1
-        call = self._first + max(0, bisect_right(self._send_times, delivery.sent) - 1)
-        number, key = f"{call}.{self._delivery_count:07}", delivery.subject.split(".", 2)[-1]
-        self._calls.setdefault(delivery.client, []).append(number)
-        is_tombstone, is_lost = b"KV-Operation" in delivery.headers, delivery.received is None
-        label = (
-            f"{key} ✕" if is_tombstone else f"{key}={delivery.payload.decode('utf-8', 'replace')}"
-        )
-        operation = {"client": delivery.client, "text": f"receives {label}", "outcome": "ok"}
-        operation["answer"] = f"revision {delivery.revision}"
-        change = {
-            "clients": {delivery.client: {"server": delivery.server}},
-            "operations": {number: operation},
-        }
-        return PlayerEvent(
-            self._to_micros(delivery.sent),
-            "answer",
-            f"{delivery.server} notifies watcher {delivery.client}: {label}, {operation['answer']}",
-            change={} if is_lost else change,
-            sender=delivery.server,
-            receiver=delivery.client,
-            label=label,
-            until=self._to_micros(delivery.received or delivery.sent),
-            is_lost=is_lost,
-        )
-
-    def _on_reply(self, number: int, exchange: Exchange) -> list[PlayerEvent]:
-        call = describe(exchange)
-        assert exchange.answered is not None
-        assert exchange.received is not None
-        answer = {
-            "a reply": "done",
-            "rejected, 503": "rejected, no responders",
-        }.get(call.answer, call.answer)
-        change = {"operations": {str(number): {"outcome": call.outcome, "answer": answer}}}
-        received = f"{exchange.client} receives the reply: {answer}"
-        if number in self._abandoned:
-            change, received = {}, f"{exchange.client} ignores the reply: it has already given up"
-        reply_event = PlayerEvent(
-            self._to_micros(exchange.answered),
-            "answer",
-            f"{exchange.server} replies to {exchange.client}: {answer}",
-            sender=exchange.server,
-            receiver=exchange.client,
-            label=answer,
-            until=self._to_micros(exchange.received),
-        )
-        return [
-            reply_event,
-            PlayerEvent(self._to_micros(exchange.received), "answered", received, change=change),
-        ]
-
-
-def _build_call_patch(number: int, exchange: Exchange, result: Mapping[str, str]) -> StatePatch:
-    operation = {"client": exchange.client, "text": describe_request(exchange), **result}
-    return {
-        "clients": {exchange.client: {"server": exchange.server}},
-        "operations": {str(number): operation},
-    }
+    def _count_reply(self, arrival: Trace, message: TracedMessage) -> None:
+        """Count a vote or an ack that has reached its receiver."""
+        group, name, fields = message.group, message.receiver, message.fields
+        term = read_int(fields, "term")
+        if message.rpc == "AppendReply":
+            acked = self._acked.get((group, term), 0)
+            self._acked[group, term] = max(acked, read_int(fields, "index"))
+            return
+        replica = self._replicas.get((group, name), TracedReplica())
+        if not fields["pre"] and (replica.role, replica.term) == ("candidate", term):
+            self._votes[group, name].add(message.sender)
+            change = {"groups": {group: {"replicas": {name: {"votes": {message.sender: True}}}}}}
+            self._add_event(arrival, "tally", change=change)
 
 
 def _describe_loss(
@@ -657,9 +530,7 @@ def _describe_loss(
 ) -> tuple[dict[str, Any], str]:
     """Return the change that removes entries (terms by index) from a log, and their labels."""
     terms = {str(index): term for index, term in removed.items()}
-    labels = (f"#{index} {texts.get(f'{index}.{term}', '')}" for index, term in removed.items())
-    return {"log": dict.fromkeys(terms), "truncated": terms}, ", ".join(map(str.rstrip, labels))
-
-
-def _format_range(first: int, last: int) -> str:
-    return f"#{first}" if first == last else f"#{first} to #{last}"
+    labels = [f"#{index} {texts.get(f'{index}.{term}', '')}" for index, term in removed.items()]
+    if len(labels) > 1:
+        labels = [f"the end of its log ({format_range(min(removed), max(removed))})"]
+    return {"log": dict.fromkeys(terms), "truncated": terms}, "".join(labels).rstrip()

@@ -1,7 +1,7 @@
 // Connects the player to the kernel: sends commands and shows the equivalent Python.
 
 const ACTIONS_BY_STATUS = {
-  up: ["crash", "pause", "power_cut", "restart"],
+  up: ["crash", "pause", "power_cut"],
   paused: ["resume", "crash", "power_cut"],
   crashed: ["restart"],
   "without power": ["restart"],
@@ -14,6 +14,7 @@ function isCellRunning(notebook) {
   return Boolean(isBusy) || prompts.some((prompt) => prompt.textContent.includes("*"));
 }
 
+const SETTLE_MS = 300;
 const KERNEL_GONE = "The kernel has stopped or restarted, so this cluster no longer exists. Run the setup cells and this section again to control a new one.";
 const GONE_STATUSES = ["restarting", "autorestarting", "terminating", "dead"];
 const kernelExits = new WeakMap(); // by the widget's `part`, which outlives its views
@@ -38,7 +39,7 @@ class KernelConnection {
     this.waiting = []; // messages held back while a cell runs
     this.idlePolls = 2; // consecutive polls that found no running cell
     this.isAdvancing = false; // a request to advance time is pending
-    this.isSettling = false; // playing after a click, until the cluster is idle
+    this.isCalling = false; // a put or get of the user is pending
   }
 
   send(message) {
@@ -53,82 +54,96 @@ class KernelConnection {
     else this.timer = setTimeout(() => this.flush(), 150);
   }
 
-  advanceTime(seconds = SLICE_SECONDS) {
-    if (!this.isAdvancing) this.send({ do: "pass", seconds });
+  advanceTime() {
+    if (!this.isAdvancing) this.send({ do: "pass", seconds: SLICE_SECONDS });
     this.isAdvancing = true;
   }
 
-  act(player, command) {
-    if (command.do === "fork") player.explain("Replaying the run up to this moment …");
-    this.send(command);
+  fork(player) {
+    const { playback, step } = player;
+    // A step can end in the microsecond in which the next one begins. The fork must exclude that one.
+    const isShared = playback.count < playback.countAt(playback.at) && playback.at > step.start + 1;
+    player.setMode("paused");
+    player.explain("Replaying the run up to this moment …");
+    this.send({ do: "fork", at: playback.at - (isShared ? 2 : 0) });
   }
 
-  handleUpdate(player, { part, said, failed, closed, isForked }) {
+  handleUpdate(player, { part, said, failed, closed, isForked, isCalling = this.isCalling }) {
     this.isAdvancing = false;
+    this.isCalling = isCalling;
     player.root.dataset.follows = ""; // the kernel now pushes updates
     if (closed) player.disconnect(closed);
     if (failed || isForked) player.explain(failed || "");
     if (said) player.appendPython(said);
-    if (part) player.extend(part);
-    if (isForked && !failed) {
-      player.showPresent(); // the replayed run numbers its events differently
-      player.draw();
-    }
-    if (said && !isForked) {
-      player.play();
-      this.isSettling = true;
-    } else if (this.isSettling && player.isQuiet) player.pause();
-    player.drawActions();
+    if (part) player.extend(part, Boolean(said) && !isForked);
+    if (isForked && !failed) player.jumpToEnd(); // the replayed run numbers its events differently
   }
 
+  // Return the elements of the row of actions.
   renderActions(player) {
-    return player.isInPresent ? this.renderFaultButtons(player) : this.fork(player);
-  }
-
-  button(label, ...commands) {
-    return html`<button data-verb="${JSON.stringify(commands)}">${label}</button>`;
-  }
-
-  fork({ playback }) {
-    const text = "This moment is in the past. Fork the run to try something else from here:";
-    return html`${text} ${this.button("fork here", { do: "fork", at: playback.at })}`;
-  }
-
-  renderFaultButtons(player) {
-    const command = (verb, ...args) => ({ do: "call", verb, arguments: args });
-    const call = (label, verb, ...args) => this.button(label, command(verb, ...args));
-    const heal = call("heal the network", "heal");
-    const [kind, name, other] = player.picture.chosen.split(" ");
-    const bucket = player.picture.group.replace(/^KV_/, "");
-    if (kind === "server") {
-      const state = player.playback.state.machines?.[name]?.state;
-      const verbs = ACTIONS_BY_STATUS[state].map((verb) => call(`${verb.replace("_", " ")} ${name}`, verb, name));
-      if (player.picture.replicas[name]?.role === "leader" && state === "up") verbs.push(call("step down", "step_down", bucket));
-      return html`${verbs}${call(`isolate ${name}`, "partition", [name])}${heal} <small>Shift+click: select another server</small>`;
+    if (!player.isInPresent) {
+      return [
+        html`<span>This is a replay. To change what happens,</span>`,
+        html`<button data-do="fork" title="Discard what follows, and continue from this moment">fork here</button>`,
+        html`<span>or</span>`,
+        html`<button data-do="end">go to the end</button>`,
+      ];
     }
-    if (kind === "servers") {
-      const { chosenServers } = player.picture;
-      return [call(`partition ${chosenServers.join(" ")} from the others`, "partition", chosenServers), heal];
+    const { partition, cuts } = player.playback.state;
+    return [...this.renderSelectionActions(player), ...(partition || cuts ? [renderAction("heal the network", ["heal"])] : [])];
+  }
+
+  renderSelectionActions({ scene, playback }) {
+    const [kind, ...names] = scene.chosen.split(" ");
+    if (kind.startsWith("server")) {
+      const who = names.join(" ");
+      const isPossible = (verb) => names.every((name) => ACTIONS_BY_STATUS[playback.status(name)]?.includes(verb));
+      const verbs = (ACTIONS_BY_STATUS[playback.status(names[0])] ?? []).filter(isPossible);
+      const hasPeers = names.length < playback.recording.servers.length;
+      const leads = scene.replicas[who]?.role === "leader" && playback.status(who) === "up";
+      return [
+        ...verbs.map((verb) => renderAction(`${verb.replace("_", " ")} ${who}`, ...names.map((name) => [verb, name]))),
+        hasPeers && renderAction(`isolate ${who}`, ["partition", names]),
+        hasPeers && leads && renderAction("step down", ["step_down", bucketOf(scene)]),
+      ].filter(Boolean);
     }
     if (kind === "link") {
-      const both = this.button("cut both ways", command("cut", name, other), command("cut", other, name));
-      const ways = [[name, other], [other, name]].map(([a, b]) => call(`drop messages from ${a} to ${b}`, "cut", a, b));
-      return [both, ...ways, heal];
+      const cuts = [names, names.toReversed()].map((pair) => ["cut", ...pair]);
+      return [renderAction("cut both ways", ...cuts), ...cuts.map((cut) => renderAction(`drop messages from ${cut[1]} to ${cut[2]}`, cut))];
     }
     if (kind === "client") {
-      return html`<input name="call" aria-label="key, or key=value" placeholder="key=value"> <button data-call="${player.picture.chosen.slice(7)}">put or get</button>`;
+      return [html`<input name="call" aria-label="key, or key=value" placeholder="key=value">`, html`<button data-do="call">put or get</button>`];
     }
-    return "";
+    return [html`<span>Click a server, a link or a client to act on it. Shift+click selects several servers.</span>`];
   }
 
   // "a=1" puts, "a" gets.
-  call(player, client) {
+  call(player) {
     const [key, ...value] = player.part("[name=call]").value.split("=");
-    const bucket = player.picture.group.replace(/^KV_/, "");
-    const verb = value.length ? "put" : "get";
-    if (key) this.act(player, { do: verb, client, bucket, key, value: value.join("=") });
+    const client = player.scene.chosen.slice("client ".length);
+    if (key) this.send({ do: value.length ? "put" : "get", client, bucket: bucketOf(player.scene), key, value: value.join("=") });
     else player.explain("Type a key to get it, or key=value to put it.");
   }
+}
+
+const bucketOf = (scene) => scene.group.replace(/^KV_/, "");
+
+// Return a button that calls cluster methods, each given as [name, ...arguments].
+function renderAction(label, ...calls) {
+  const commands = calls.map(([verb, ...rest]) => ({ do: "call", verb, arguments: rest }));
+  return html`<button data-verb="${JSON.stringify(commands)}">${label}</button>`;
+}
+
+// Shift+Enter scrolls to the next cell before the player exists. Once the notebook has settled,
+// bring the player into view together with that cell, which says what to do.
+function revealAfterRun(root) {
+  setTimeout(() => {
+    const next = root.closest(".jp-Cell")?.nextElementSibling;
+    const isNearby = Math.abs(root.getBoundingClientRect().top) < 1.5 * innerHeight; // or the user has moved on
+    if (!isNearby || !next?.matches(".jp-mod-active")) return;
+    root.style.scrollMargin = `8px 0 ${Math.min(next.offsetHeight, 120) + 16}px`;
+    root.scrollIntoView({ block: "nearest" });
+  }, SETTLE_MS);
 }
 
 // The anywidget entry point.
@@ -136,6 +151,7 @@ export default {
   render({ model, el }) {
     const root = document.createElement("div");
     el.append(root);
+    revealAfterRun(root);
     const part = model.get("part");
     if (part.isOver) {
       new Player(root, part);

@@ -36,3 +36,22 @@ function fill(element, children) {
     else element.insertBefore(child, next);
   }
 }
+
+// The attributes of an SVG element that can be selected. Its description is shown when it is.
+const selectable = (key, description, isChosen) =>
+  html`class="thing ${isChosen ? "chosen" : ""}" tabindex="0" role="button" data-key="${key}" aria-label="${description}"`;
+
+const ruler = document.createElement("canvas").getContext("2d");
+
+// Return a text's width in pixels. The font family is that of palette.py.
+function measureText(text, font) {
+  ruler.font = `${font} system-ui,"Segoe UI","Helvetica Neue","DejaVu Sans",Arial,sans-serif`;
+  return ruler.measureText(text).width;
+}
+
+function clipText(text, width, font) {
+  if (measureText(text, font) <= width) return text;
+  let length = Math.min(text.length, Math.floor(width / 3));
+  while (length > 0 && measureText(`${text.slice(0, length)}…`, font) > width) length -= 1;
+  return `${text.slice(0, length)}…`;
+}

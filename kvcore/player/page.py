@@ -7,7 +7,16 @@ from typing import Any
 
 from kvcore.viz.palette import stylesheet
 
-_SCRIPTS = ("markup.js", "playback.js", "picture.js", "player.js", "live.js")
+_SCRIPTS = (
+    "markup.js",
+    "playback.js",
+    "steps.js",
+    "geometry.js",
+    "scene.js",
+    "logs.js",
+    "player.js",
+    "live.js",
+)
 _PAGE = """<!doctype html>
 <html lang="en"><head><meta charset="utf-8">
 <meta name="viewport" content="width=device-width">

@@ -3,13 +3,7 @@
 // events.py produces a list of events, each with a description and a JSON merge patch. `Playback`
 // applies the patches forward and backward.
 //
-// `Clock` maps virtual time to playback time. A message takes 0.3 ms and an election timeout 400
-// ms, so the mapping is nonlinear: it spaces the events roughly evenly.
-//
 // page.py concatenates the scripts in this folder into one module.
-
-const LOST_MICROSECONDS = 600; // how long a lost message stays visible
-const LONG_FLIGHT = 10_000; // µs; slower messages are rare and are tracked separately
 
 // An object without a prototype, in which a key such as "__proto__" is ordinary data.
 const dictionary = (entries = {}) => Object.assign(Object.create(null), entries);
@@ -82,13 +76,7 @@ class Playback {
       recording.texts[group] = { ...recording.texts[group], ...of };
     }
     Object.assign(recording, { servers, seed, begin, end });
-    this.slow = recording.events.filter((e) => e.to && this.endOf(e) - e.at > LONG_FLIGHT);
     this.goTo(this.at, Math.min(count, recording.events.length));
-  }
-
-  endOf(event) {
-    if (event.lost) return event.at + LOST_MICROSECONDS;
-    return event.until ?? Infinity;
   }
 
   goTo(at, count) {
@@ -104,79 +92,45 @@ class Playback {
     this.at = at;
   }
 
-  goToTime(at) {
+  countAt(at) {
     const { events } = this.recording;
-    this.goTo(at, countUpTo(events.length, (index) => events[index].at, at));
+    return countUpTo(events.length, (index) => events[index].at, at);
   }
 
-  // Return the messages in flight.
-  flights() {
-    const { events } = this.recording;
-    const { at, count } = this;
-    const visible = this.slow.filter((e) => e.at <= at && at < this.endOf(e));
-    for (let index = count - 1; index >= 0 && events[index].at > at - LONG_FLIGHT; index -= 1) {
-      const event = events[index];
-      const end = event.to ? this.endOf(event) : 0;
-      if (at < end && end - event.at <= LONG_FLIGHT) visible.push(event);
-    }
-    return visible;
-  }
-
-  // Return the visible heartbeats and replies; each is shown for `length` virtual µs.
-  beats(length) {
+  // Return the heartbeats and their replies that were sent after `since`, oldest first.
+  beats(since) {
     const { beats, servers } = this.recording;
-    const visible = [];
-    let index = countUpTo(beats.length / 4, (i) => beats[i * 4], this.at) - 1;
-    for (; index >= 0 && beats[index * 4] > this.at - length; index -= 1) {
-      const [sent, until, from, to] = beats.slice(index * 4, index * 4 + 4);
-      const part = (this.at - sent) / length;
-      if (until !== -1 || part < 0.5) visible.push({ from: servers[from], to: servers[to], part });
+    const found = [];
+    let index = countUpTo(beats.length / 4, (i) => beats[i * 4], since) * 4;
+    for (; beats[index] <= this.at; index += 4) {
+      const [, until, from, to] = beats.slice(index, index + 4);
+      found.push({ from: servers[from], to: servers[to], lost: until === -1 });
     }
-    return visible;
+    return found;
   }
 
-  // Return the remaining fraction of a follower's election timeout, from 0 to 1.
+  // Return what is left of a server's election timeout, in µs and as a fraction, if it has one.
   timer(group, server) {
+    const replicas = Object.values(this.replicas(group));
+    if (replicas.some(({ last }) => last > 1) && !replicas.some(({ vote }) => vote)) return null; // a fixed leader
     const times = this.recording.timers[group]?.[server] ?? [];
-    const index = countUpTo(times.length / 2, (i) => times[i * 2], this.at) - 1;
-    if (index < 0) return 0;
+    const isPending = this.count < this.countAt(this.at); // a later event of this instant may reset it
+    const index = countUpTo(times.length / 2, (i) => times[i * 2], this.at - Number(isPending)) - 1;
+    if (index < 0) return null;
     const [set, until] = times.slice(index * 2, index * 2 + 2);
-    return Math.max(0, Math.min(1, (until - this.at) / (until - set)));
-  }
-}
-
-// Maps virtual time to time on the screen, in ms at normal speed, and back.
-class Clock {
-  constructor(recording, isShown) {
-    this.virtual = [recording.begin];
-    this.screen = [0];
-    for (const event of recording.events) if (isShown(event)) this.add(event.at);
-    this.add(recording.end);
+    const left = Math.max(0, until - this.at);
+    return { left, fraction: left && left / (until - set) };
   }
 
-  get total() {
-    return this.screen.at(-1);
+  replicas(group) {
+    return this.state.groups?.[group]?.replicas ?? dictionary();
   }
 
-  add(at) {
-    const gap = (at - this.virtual.at(-1)) / 1000;
-    if (gap <= 0) return;
-    this.virtual.push(at);
-    this.screen.push(this.total + 120 + 160 * Math.log10(1 + 10 * gap));
+  status(server) {
+    return this.state.machines?.[server]?.state ?? "not started";
   }
 
-  static between(from, to, value) {
-    const index = Math.max(0, countUpTo(from.length, (i) => from[i], value) - 1);
-    if (index >= from.length - 1) return to.at(-1);
-    const part = (value - from[index]) / (from[index + 1] - from[index]);
-    return to[index] + part * (to[index + 1] - to[index]);
-  }
-
-  toScreen(at) {
-    return Clock.between(this.virtual, this.screen, at);
-  }
-
-  toVirtual(ms) {
-    return Clock.between(this.screen, this.virtual, ms);
+  isCut(from, to) {
+    return Boolean(this.state.partition?.[from]?.[to] || this.state.cuts?.[from]?.[to]);
   }
 }

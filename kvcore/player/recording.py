@@ -1,7 +1,7 @@
 """The recording format that the player's frontend reads.
 
 Each event has a description and a state patch (`state.py`). Messages also have a sender, a receiver
-and an arrival time. Stepping skips events without a description.
+and an arrival time. An event without a description changes the picture, but not the caption.
 
 Heartbeats and timer resets are too frequent to be events, so they are stored as flat lists of
 numbers: four per heartbeat or reply in `beats` (sent, arrived, from, to), and two per election
@@ -21,7 +21,7 @@ from kvcore.sim.hosts.views import META
 
 
 class PlayerEvent(Struct):
-    """An event on the player's timeline; `kind` selects its color and jump button."""
+    """An event on the player's timeline; `kind` selects its color and its pace."""
 
     at: int
     kind: str
@@ -33,6 +33,8 @@ class PlayerEvent(Struct):
     label: str = ""
     until: int | None = None  # arrival time; None if in flight or not a message
     is_lost: bool = False
+    # The text's plural as (before, name, after). Events that differ only in name share a caption.
+    shared: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, Any]:
         """Return the event as a JSON object, omitting empty fields."""
@@ -47,6 +49,7 @@ class PlayerEvent(Struct):
             "label": self.label,
             "until": self.until,
             "lost": self.is_lost,
+            "shared": self.text and self.shared,
         }
         required = ("at", "kind")
         return {name: value for name, value in fields.items() if value or name in required}
@@ -74,6 +77,10 @@ class Recording(Struct):
             return self.group
         counts = Counter(event.group for event in self.events if event.group not in ("", META))
         return counts.most_common(1)[0][0] if counts else META
+
+    def find_violation(self) -> int | None:
+        """Return the time at which a check failed, if one did."""
+        return next((event.at for event in self.events if event.kind == "violation"), None)
 
     def part(self, since: "RecordingOffset | None" = None) -> dict[str, Any]:
         """Serialize the recording for the frontend, either in full or from an offset."""

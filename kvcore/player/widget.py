@@ -14,6 +14,7 @@ A command runs immediately, or after the running cell finishes.
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 import anywidget
@@ -101,7 +102,7 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
         except _ERRORS as error:
             failure = f"Command failed: {error or type(error).__name__}"
         answer = {"said": code, "failed": failure, "isForked": message["do"] == "fork"}
-        self.send({"part": self._reader.read()} | answer)
+        self.send({"part": self._reader.read(), "isCalling": bool(self._tasks)} | answer)
 
     async def _begin_call(self, message: Mapping[str, Any]) -> str:
         """Start a put or get in the background, and return the equivalent Python."""
@@ -113,14 +114,19 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
             line = f'client = await cluster.connect(name="{name}")\n'
         task = asyncio.ensure_future(_put_or_get(client, message))
         self._tasks.add(task)
-        task.add_done_callback(self._on_call_done)
+        task.add_done_callback(partial(self._on_call_done, name, self._count_requests(name)))
         return line + _format_as_python(message)
 
-    def _on_call_done(self, task: asyncio.Task[None]) -> None:
+    def _count_requests(self, client: str) -> int:
+        return sum(request.client == client for request in self.cluster.simulation.requests())
+
+    def _on_call_done(self, client: str, requests_before: int, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
-        if isinstance(error, InvalidKeyError):  # other errors already appear as events
+        if isinstance(error, InvalidKeyError):
             self.send({"failed": "A key may contain only letters, digits and -/_=. (no spaces)."})
+        elif error and self._count_requests(client) == requests_before:  # no event describes it
+            self.send({"failed": f"The request reached no server: {client} lost its connection."})
 
     async def _fork(self, at: int) -> str:
         """Rewind to `at` microseconds, and rebind the notebook's variables to the new cluster."""
@@ -128,6 +134,7 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
 
         seconds = (at + 1) / 1_000_000  # the page's times are rounded down
         before, self.cluster = self.cluster, await self.cluster.rewind(seconds)
+        self._tasks.clear()  # their clients are gone
         names = get_ipython().user_ns
         for name in [name for name, value in names.items() if value is before]:
             names[name] = self.cluster

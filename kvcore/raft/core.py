@@ -338,6 +338,10 @@ class Raft:
             case _:
                 assert_never(state.role)
 
+    def election_deadline(self) -> Nanos | None:
+        """Return when a candidate gives up its election; `deadline` also covers its resends."""
+        return self._member.election_deadline()
+
     def on_timer(self, now: Nanos) -> None:
         """Send heartbeats, campaign or resend vote requests if the deadline has passed."""
         member = self._member

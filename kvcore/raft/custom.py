@@ -202,13 +202,14 @@ class CustomRaft(Raft):
     disk was wiped has forgotten its votes and acks, so it gets no `Consensus` and stays silent.
     """
 
-    __slots__ = ("_consensus", "_outputs", "_proposed", "_wanted_commit")
+    __slots__ = ("_consensus", "_outputs", "_proposed", "_settled_term", "_wanted_commit")
     shares_heartbeats = False
 
     def __init__(self, make: MakeConsensus, state: State, rng: Random, now: Nanos) -> None:
         super().__init__(state, PAPER, rng=rng, now=now)
         self._outputs = 0  # consecutive non-empty results of `ready`
         self._proposed = 0  # the last index that `propose` returned
+        self._settled_term = state.hard.term  # its campaigns up to this term are over
         self._wanted_commit = state.commit
         self._consensus: Consensus | None = None
         if state.log.first != 1:
@@ -253,6 +254,10 @@ class CustomRaft(Raft):
         if not isinstance(deadline, int | float) or not isfinite(deadline):
             raise CustomCodeError(f"deadline() returned {deadline!r}, not a time in nanoseconds")
         return ceil(deadline)  # Rounding down would call `on_timer` before it is due.
+
+    def election_deadline(self) -> Nanos | None:
+        """Return the deadline of the custom class's only timer."""
+        return self.deadline()
 
     def on_timer(self, now: Nanos) -> None:
         """Call the custom class's `on_timer` if its deadline has passed."""
@@ -382,7 +387,9 @@ class CustomRaft(Raft):
         role = Role.FOLLOWER
         if leader == state.server:
             role = Role.LEADER
-        elif not leader and state.hard.voted_for == state.server:
+        if leader:
+            self._settled_term = state.hard.term
+        elif state.hard.voted_for == state.server and state.hard.term > self._settled_term:
             role = Role.CANDIDATE
         if (role, leader) == (state.role, state.leader):
             return

@@ -55,7 +55,7 @@ def _is_teardown(event: PlayerEvent, end: int) -> bool:
 
 
 def _convert_entry(entry: TimelineEntry, *, is_cluster: bool) -> PlayerEvent:
-    kind = "fault" if entry.kind in ("fault", "failure") else "log"
+    kind = {"fault": "fault", "failure": "violation"}.get(entry.kind, "log")
     event = PlayerEvent(_to_microseconds(entry.time), kind, f"{entry.source}: {entry.text}")
     if not is_cluster and entry.kind in ("fault", "process") and entry.text in _PROCESS_CHANGES:
         event.kind, patch = _PROCESS_CHANGES[entry.text]

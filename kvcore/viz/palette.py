@@ -67,7 +67,7 @@ def named(name: str) -> Token:
 
 
 def get_term_tint(term: int | None) -> str:
-    """Return the CSS class that fills a log entry of this term; `picture.js` does the same."""
+    """Return the CSS class that fills a log entry of this term; `logs.js` does the same."""
     return f"term{(term - 1) % len(_TERM_TINTS) + 1}" if term else "boxed"
 
 

@@ -104,13 +104,11 @@ def lab(tab):
 
 
 @pytest.fixture
-def measure_spare_height(lab):
-    """Resize to 1440×900; yield a function for the notebook's visible height minus an element's."""
+def laptop(lab):
+    """Yield the tab on a screen of 1366×768."""
     before = lab.page.viewport_size
-    lab.page.set_viewport_size({"width": 1440, "height": 900})
-    yield lambda element: element.evaluate(
-        "element => element.closest('.jp-Notebook').clientHeight - element.offsetHeight"
-    )
+    lab.page.set_viewport_size({"width": 1366, "height": 768})
+    yield lab
     lab.page.set_viewport_size(before)
 
 

@@ -5,7 +5,7 @@ election deadlines. The events are derived from each `Ready` and from state chan
 rules contain no tracing code.
 
 The simulator also collects details (`DetailedSink`), so that the player has to infer nothing: each
-entry's text and effect, replaced logs, and the events of groups with a single voter.
+entry's text and effect, replaced logs, candidates' deadlines, and the events of single voters.
 """
 
 from itertools import groupby
@@ -141,7 +141,11 @@ class GroupTrace:
         if not self._is_enabled or not self._select_recorder(raft):
             return
         self._record_role(raft)
-        deadline = raft.deadline()
-        if raft.role is Role.FOLLOWER and deadline is not None and deadline != self._deadline:
+        if raft.role is Role.LEADER:
+            return
+        is_follower = raft.role is Role.FOLLOWER
+        deadline = raft.deadline() if is_follower else raft.election_deadline()
+        if deadline is not None and deadline != self._deadline:
             self._deadline = deadline
-            self._record_event("deadline", at=deadline)
+            record = self._record_event if is_follower else self._record_detail
+            record("deadline", at=deadline)

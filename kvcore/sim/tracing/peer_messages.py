@@ -55,7 +55,7 @@ class TracedMessage(Struct):
 class _Replication(Struct):
     """The latest exchange between a group's leader and one follower, in one term."""
 
-    was_empty: bool = False
+    first_sent: int | None = None  # the index of the first entry that the leader sent
     match_index: int | None = None
     rounds: dict[str, Field] = {}  # by RPC
 
@@ -94,12 +94,16 @@ class MessageReader:
         key = message.group, leader, follower, read_int(message.fields, "term")
         state = self._replications.setdefault(key, _Replication())
         if not is_reply:
-            message.is_empty = state.was_empty = not message.indexes
+            message.is_empty = not message.indexes
+            if message.indexes and state.first_sent is None:
+                state.first_sent = message.indexes[0]
         elif message.fields["ok"]:
             # A reply doesn't name its request, so it is classified by whether it reports progress.
             index, known = read_int(message.fields, "index"), state.match_index
-            message.is_empty = state.was_empty if known is None else index <= known
-            state.match_index = max(index, known or 0)
+            if known is None:
+                known = index if state.first_sent is None else state.first_sent - 1
+            message.is_empty = index <= known
+            state.match_index = max(index, state.match_index or 0)
         # Later messages repeat the number of the last round; only the first belongs to the read.
         if read_round := message.fields.get("round"):
             message.confirms_read = state.rounds.get(message.rpc) != read_round

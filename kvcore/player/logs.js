@@ -1,0 +1,106 @@
+// Draws the servers' Raft logs, in the style of `kvcore.lab.logs`.
+
+const ENTRY_NOTES = dictionary({ "no-op": " (each leader begins its term with one)", members: " (the list of the bucket's servers)" });
+const TERM_TINTS_COUNT = 6; // as in palette.py
+const [LOGS_TOP, LOGS_LEFT, ROW_HEIGHT, ENTRY_HEIGHT, ENTRY_GAP, ELLIPSIS_WIDTH] = [22, 38, 52, 36, 7, 16];
+
+const termTint = (term) => (term > 0 ? `term${((term - 1) % TERM_TINTS_COUNT) + 1}` : "boxed");
+
+class LogView {
+  constructor(playback, svg) {
+    this.playback = playback;
+    this.svg = svg;
+  }
+
+  draw(group, width, chosen) {
+    const { servers, texts } = this.playback.recording;
+    const replicas = this.playback.replicas(group);
+    const names = servers.filter((name) => replicas[name]?.role);
+    this.textOf = (index, term) => texts[group]?.[`${index}.${term}`] ?? "";
+    this.chosen = chosen;
+    const columns = this.placeColumns(names.map((name) => replicas[name]), width);
+    this.svg.setAttribute("width", width);
+    this.svg.setAttribute("height", LOGS_TOP + servers.length * ROW_HEIGHT);
+    fill(this.svg, [
+      html`<g><text y="13" class="bold">Logs</text><path d="M47 2v14" class="commit"/>
+        <text x="54" y="13" class="small follower">the server knows: committed up to here</text></g>`,
+      ...names.flatMap((name, row) => this.renderRow(name, replicas[name], columns, LOGS_TOP + row * ROW_HEIGHT)),
+    ]);
+  }
+
+  // Choose the indexes that fit: the newest, the first conflict, each log's end, then the rest.
+  placeColumns(replicas, width) {
+    const termsAt = (index, part = "log") => [...new Set(replicas.map((replica) => replica[part]?.[index]).filter(Boolean))];
+    const known = replicas.flatMap((replica) => [...Object.keys(replica.log ?? {}), ...Object.keys(replica.truncated ?? {})]);
+    const indexes = [...new Set(known.map(Number))].sort((a, b) => b - a);
+    const conflict = indexes.findLast((index) => termsAt(index).length > 1);
+    const measure = (index) => 12 + Math.max(...[...termsAt(index), ...termsAt(index, "truncated")].flatMap((term) => [
+      measureText(`#${index} term ${term}`, "11px") + 2,
+      Math.min(120, measureText(this.textOf(index, term), LABEL_FONT)),
+    ]));
+    let columns = [];
+    for (const index of new Set([indexes[0], conflict, ...replicas.map(({ last }) => last), ...indexes])) {
+      if (!indexes.includes(index)) continue;
+      let [right, previous] = [LOGS_LEFT, 0];
+      const added = { index, width: Math.ceil(measure(index)), newestTerm: Math.max(...termsAt(index)) };
+      const wider = [...columns, added].sort((a, b) => a.index - b.index).map((column) => {
+        const hasGap = column.index > previous + 1;
+        const x = right + (hasGap ? ELLIPSIS_WIDTH : 0);
+        [right, previous] = [x + column.width + ENTRY_GAP, column.index];
+        return { ...column, x, hasGap };
+      });
+      if (right > width && columns.length) break;
+      columns = wider;
+    }
+    return columns;
+  }
+
+  renderRow(name, replica, columns, y) {
+    const isUp = this.playback.status(name) === "up";
+    const leads = isUp && replica.role === "leader";
+    const committed = columns.findLast(({ index }) => index <= replica.commit);
+    const isInGap = (replica.commit ?? 0) > (committed?.index ?? 0);
+    const commitX = (committed ? committed.x + committed.width + ENTRY_GAP : LOGS_LEFT) - ENTRY_GAP / 2 + (isInGap ? ELLIPSIS_WIDTH : 0);
+    const gaps = columns.filter(({ hasGap, index }, column) => hasGap && (replica.truncated?.[index - 1] || replica.last > (columns[column - 1]?.index ?? 0)));
+    return [
+      html`<text y="${y + 22}" class="bold ${leads ? "leader" : isUp ? "" : "lost struck"}">${name}${leads ? "▲" : ""}</text>`,
+      ...gaps.map(({ x }) => html`<text x="${x - ELLIPSIS_WIDTH - 1}" y="${y + 20}" class="small">…</text>`),
+      ...columns.flatMap((column) => [this.renderEntry(name, replica, column, y), this.renderRemoved(name, replica, column, y)]).filter(Boolean),
+      html`<path d="M${commitX} ${y - 2}v${ENTRY_HEIGHT + 4}" class="commit" data-of="${name}"/>`,
+    ];
+  }
+
+  renderEntry(server, replica, { index, x, width, newestTerm }, y) {
+    const term = replica.log?.[index];
+    if (!term) return null;
+    const [key, text] = [`entry ${server} ${index}`, this.textOf(index, term)];
+    const isConflict = term < newestTerm;
+    const isCommitted = index <= (replica.commit ?? 0);
+    const isSynced = index <= (replica.synced ?? 0) || text === "members"; // a log begins on disk
+    const description = [
+      `#${index} ${text || "an entry"}${ENTRY_NOTES[text] ?? (text.endsWith(" ✕") ? " (a delete or purge)" : "")}, of term ${term}.`,
+      `${server} ${isCommitted ? "knows that" : "doesn't know whether"} it is committed.`,
+      !isSynced && "It is not on disk yet, so a power cut could lose it.",
+      isConflict && "Another server has an entry of a later term here.",
+      text.startsWith("✗") && "The write changed nothing: it was rejected, or a duplicate.",
+    ].filter(Boolean).join(" ");
+    const hasRoom = (replica.truncated?.[index] ?? term) === term;
+    const [remark, color] = isConflict ? ["conflict", "lost"] : [isSynced ? "" : "not on disk", "unknown"];
+    return html`<g ${selectable(key, description, this.chosen === key)} transform="translate(${x} ${y})">
+      <rect width="${width}" height="${isCommitted ? ENTRY_HEIGHT : 17}" rx="3" class="${termTint(term)}"/>
+      <rect width="${width}" height="${ENTRY_HEIGHT}" rx="3" class="entry ${isCommitted ? "" : "dashed"}"/>
+      <text x="6" y="13" class="small">#${index}</text>
+      <text x="${width - 6}" y="13" class="small" text-anchor="end">term ${term}</text>
+      <text x="6" y="30" class="bold">${clipText(text, width - 12, LABEL_FONT)}</text>
+      <text x="4" y="47" class="small ${color}">${hasRoom ? remark : ""}</text></g>`;
+  }
+
+  renderRemoved(server, replica, { index, x, width }, y) {
+    const term = replica.truncated?.[index];
+    if (!term || term === replica.log?.[index]) return null;
+    const [key, text] = [`removed ${server} ${index}`, this.textOf(index, term)];
+    const description = `#${index} ${text || "an entry"}, of term ${term}, was truncated from the log of ${server}, or lost with its unsynced writes.`;
+    return html`<g ${selectable(key, description, this.chosen === key)}>
+      <text x="${x}" y="${y + (replica.log?.[index] ? 48 : 22)}" class="bold lost">× <tspan class="struck">${clipText(text || `#${index}`, width - 12, LABEL_FONT)}</tspan></text></g>`;
+  }
+}
