@@ -1,6 +1,8 @@
 """Configure nbval for the lessons. This file needs only the `course` extra."""
 
 import os
+import re
+from base64 import b64decode
 from functools import cache
 from importlib.util import find_spec
 
@@ -39,12 +41,19 @@ def pytest_configure(config: pytest.Config) -> None:
         config.option.dist = "loadscope"
 
 
+def decode_diagram(image: re.Match[str]) -> str:
+    """Return an image's SVG source, so that a failed comparison shows what changed."""
+    return b64decode(image[1]).decode()
+
+
 def pytest_collectstart(collector: pytest.Collector) -> None:
     """Mark each notebook, and choose which outputs nbval compares."""
     if not isinstance(collector, nbval.plugin.IPyNbFile):
         return
     # Pixels differ between machines, so nbval skips PNGs; skip `show_plot`'s embedded copy too.
     collector.skip_compare += ("text/markdown",)
+    collector.sanitize_patterns[r"data:image/svg\+xml;base64,([\w+/=]+)"] = decode_diagram
+    collector.sanitize_patterns["><"] = ">\n<"  # differences are reported by line
     collector.add_marker(pytest.mark.xdist_group(collector.nodeid))  # its cells share a kernel
     collector.add_marker(pytest.mark.filterwarnings("default"))  # nbval emits warnings itself
     tags = nbformat.read(collector.path, 4).metadata.get("tags", ())

@@ -3,6 +3,7 @@
 import os
 import re
 import sys
+from base64 import b64encode
 from functools import cache
 from html import escape
 from importlib.util import find_spec
@@ -10,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from kvcore.structs import FrozenStruct
-from kvcore.viz.palette import stylesheet
+from kvcore.viz.palette import format_html_rules
 
 WIDGET_VIEW = "application/vnd.jupyter.widget-view+json"
 _STILL_NOTE = '<p class="kv-still-note"><i>Run this cell again to use the widget.</i></p>'
@@ -48,10 +49,12 @@ class Picture(FrozenStruct):
     table: Table
 
     def html(self) -> str:
-        """Return the SVG followed by the collapsed table."""
+        """Return the image followed by the collapsed table."""
+        # An untrusted notebook loses inline SVGs and style sheets, but keeps images.
+        source = f"data:image/svg+xml;base64,{b64encode(self.svg.encode()).decode()}"
+        image = f'<img alt="{escape(self.alt)}" src="{source}">'
         details = f"<details><summary>Show as a table</summary>{self.table.html()}</details>"
-        style = "" if "--kv-ink" in self.svg else f"<style>{stylesheet()}</style>"
-        return f'<div class="kv">{style}{self.svg}{details}</div>'
+        return f'<div class="kv"><style>{format_html_rules()}</style>{image}{details}</div>'
 
     def text(self) -> str:
         """Return the alt text followed by the table."""

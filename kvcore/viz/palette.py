@@ -5,6 +5,8 @@ against the background, and shapes at least 3:1. Color is never the only cue: `s
 label, shape or dash pattern with the same meaning.
 
 JupyterLab records its theme in an attribute of `<body>`. Other pages follow the system theme.
+An image follows the `color-scheme` of its page, which JupyterLab also sets. Its background is
+opaque, so it stays readable in a browser that gives it the system theme instead.
 """
 
 from typing import Literal, TypeAlias
@@ -109,7 +111,7 @@ def stylesheet() -> str:
         if token.use == "text"
     )
     return (
-        f"{format_color_variables()}{fills}"
+        f"{format_html_rules()}{fills}"
         f".kv text{{font:12px {_SANS};fill:var(--kv-ink)}}"
         f".kv text.small{{font-size:11px}}.kv text.bold{{font-weight:700}}"
         f".kv text.big{{font-size:15px;font-weight:700}}"
@@ -118,6 +120,13 @@ def stylesheet() -> str:
         ".kv .boxed{fill:var(--kv-fill)}.kv .dashed{stroke-dasharray:5 3}"
         ".kv text.halo{paint-order:stroke;stroke:var(--kv-ground);stroke-width:3px}"
         ".kv .dotted{stroke-dasharray:2 3}.kv .struck{text-decoration:line-through}"
+    )
+
+
+def format_html_rules() -> str:
+    """Return the CSS for the HTML around a diagram: its frame and its table."""
+    return (
+        f"{format_color_variables()}"
         f"div.kv{{font:12px {_SANS};max-width:720px;"
         "color:var(--kv-ink);background:var(--kv-ground)}"
         ".kv details{margin:4px 8px 8px}.kv summary{cursor:pointer;font-size:12px}"
@@ -125,5 +134,5 @@ def stylesheet() -> str:
         ".kv table{border-collapse:collapse;font-size:12px;margin:6px 0;color:var(--kv-ink)}"
         ".kv th,.kv td{border:1px solid var(--kv-line);padding:3px 8px;text-align:left;"
         "vertical-align:top;white-space:pre-wrap;background:var(--kv-ground)}"
-        ".kv svg{display:block;max-width:100%;height:auto}"
+        ".kv svg,div.kv>img{display:block;max-width:100%;height:auto}div.kv>img{margin:0}"
     )

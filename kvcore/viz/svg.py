@@ -1,11 +1,9 @@
 """A minimal SVG writer, with titles and descriptions for screen readers.
 
-Diagrams are at most 720 units wide, with a font size of at least 11. Element IDs are derived from
-the content, so output is deterministic and different diagrams on a page have different IDs.
+Diagrams are at most 720 units wide, with a font size of at least 11.
 """
 
 import re
-import zlib
 from collections.abc import Sequence
 from html import escape
 
@@ -69,13 +67,11 @@ class Canvas(Struct):
     def render(self, height: float, title: str, description: str) -> str:
         """Return the SVG document, with `description` as its alt text."""
         body = "".join(self.parts)
-        digest = f"{zlib.crc32(f'{title}|{description}|{body}'.encode()):08x}"
-        names = f'aria-labelledby="kv-t-{digest} kv-d-{digest}"'
         size = f'width="{self.width:g}" height="{height:g}" viewBox="0 0 {self.width:g} {height:g}"'
         return (
-            f'<svg xmlns="http://www.w3.org/2000/svg" class="kv" role="img" {names} {size}>'
-            f'<title id="kv-t-{digest}">{_escape(title)}</title>'
-            f'<desc id="kv-d-{digest}">{_escape(description)}</desc>'
+            f'<svg xmlns="http://www.w3.org/2000/svg" class="kv" role="img" {size}>'
+            f"<title>{_escape(title)}</title>"
+            f"<desc>{_escape(description)}</desc>"
             f"<style>{stylesheet()}</style>"
             f'<rect class="ground" width="{self.width:g}" height="{height:g}"/>{body}</svg>'
         )

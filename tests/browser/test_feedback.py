@@ -31,7 +31,7 @@ def test_feedback_is_colored_in_both_themes(lab, screenshots):
     lab.open("index.ipynb")
     assert "NOT YET" in lab.run(FEEDBACK)
     output = lab.page.locator(".jp-Cell-outputArea").last
-    expect(output.locator("svg[role=img]")).to_be_visible(timeout=1000 * PAGE_S)
+    expect(output.locator(".kv > img")).to_be_visible(timeout=1000 * PAGE_S)
     for theme in ("dark", "light"):
         lab.theme(theme)
         lab.page.locator("#jupyterlab-splash").wait_for(state="detached")

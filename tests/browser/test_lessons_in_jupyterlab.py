@@ -51,9 +51,10 @@ def test_lesson_runs_and_widgets_work(notebook, themes, lab, screenshots):
     for theme in themes:
         lab.theme(theme)
         operate_widgets(lab, row.widgets, places, theme)
-        for figure in lab.page.locator(".jp-OutputArea svg[role=img]:not(.kv-still *)").all()[:1]:
+        for figure in lab.page.locator(".jp-OutputArea .kv > img:not(.kv-still *)").all()[:1]:
             figure.screenshot(path=screenshots / f"lesson-{name}-{theme}.png")
-        for index, plot in enumerate(lab.page.locator(".jp-OutputArea img:not(.kv-still *)").all()):
+        plots = lab.page.locator(".jp-OutputArea img:not(.kv-still *, .kv > *)")
+        for index, plot in enumerate(plots.all()):
             assert plot.get_attribute("alt")
             cell_output = plot.locator("xpath=ancestor::*[contains(@class, 'jp-Cell-outputArea')]")
             cell_output.screenshot(path=screenshots / f"plot-{name}-{index}-{theme}.png")

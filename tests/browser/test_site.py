@@ -113,6 +113,7 @@ def test_lesson_page_has_outputs_player_and_valid_links(site, page):
     _, base = site
     page.goto(f"{base}/lessons/02_buckets_and_streams.html")
     assert "1 $KV.flags.a b'on'" in page.locator("main").inner_text()
+    assert page.locator("div.kv > img").first.evaluate("image => image.naturalWidth") > 0
     page.locator("iframe").scroll_into_view_if_needed()  # it loads lazily
     shown = page.frame_locator("iframe")
     moment = shown.locator(".now").inner_text()

@@ -96,8 +96,9 @@ def test_diagrams_have_alt_text_and_table(path):
         shown = [output.get("data", {}) for output in cell.outputs]
         pages = ["".join(data.get("text/html", "")) for data in shown]
         for page in pages:
-            if "<svg" in page:
-                assert "<title" in page
+            assert "<svg" not in page, "an untrusted notebook shows an inline SVG as text"
+            if "image/svg+xml" in page:
+                assert re.search(r'<img alt="[^"]', page)
                 assert "<details" in page
         for output in cell.outputs:
             if "image/png" in output.get("data", {}):

@@ -90,8 +90,6 @@ def texts(picture: Picture) -> list[str]:
 def test_svg_is_well_formed_and_labeled_for_screen_readers(name):
     root = ET.fromstring(PICTURES[name].svg)
     assert root.get("role") == "img"
-    ids = root.get("aria-labelledby").split()
-    assert [root.find(f"{SVG}title").get("id"), root.find(f"{SVG}desc").get("id")] == ids
     assert root.find(f"{SVG}title").text
     assert root.find(f"{SVG}desc").text == PICTURES[name].alt
 
@@ -124,9 +122,7 @@ def test_text_alternative_is_collapsed_table_with_headers(name):
     assert "<details open" not in html
 
 
-def test_ids_are_unique_and_output_is_deterministic():
-    ids = re.findall(r'id="([^"]+)"', "".join(each.svg for each in PICTURES.values()))
-    assert len(ids) == len(set(ids)) == 2 * len(PICTURES)
+def test_output_is_deterministic():
     code = (
         "from kvcore.viz import *\n"
         "print(log_strip([StripEntry(1,'a','v'),StripEntry(2,'b','w')]).html())"
