@@ -108,7 +108,7 @@ def stylesheet() -> str:
     texts = "".join(
         f".kv text.{token.name}{{fill:var(--kv-{token.name})}}"
         for token in TOKENS
-        if token.use == "text"
+        if token.use in ("text", "ground")
     )
     return (
         f"{format_html_rules()}{fills}"

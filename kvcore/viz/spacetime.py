@@ -1,7 +1,7 @@
 """Space-time diagram of the messages between clients and servers.
 
-Each client and server has a lane, and time runs to the right. A client call is a bar: solid on
-success, marked ✗ if rejected, and dotted with ? if its outcome is unknown. Requests are solid
+Each client and server has a lane, and time runs to the right. A client call is a bar: outlined on
+success, filled if it went wrong, and dotted with ? if its outcome is unknown. Requests are solid
 arrows, replies are dotted, and a lost message ends in ×. A shaded band marks a fault, and a double
 line separates the sides of a partition.
 
@@ -12,6 +12,7 @@ trace. The time axis is linear, so events on very different time scales need sep
 """
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Literal, TypeAlias
 
 from kvcore.structs import FrozenStruct
@@ -19,7 +20,7 @@ from kvcore.viz.figure import Picture, Table
 from kvcore.viz.spacetime_canvas import SpaceTimeCanvas
 
 CallOutcome: TypeAlias = Literal["ok", "failed", "unknown"]
-_DESCRIBED_COUNT = 8  # operations that the alt text names
+_DESCRIBED_COUNT = 8  # operations, and server events, that the alt text names
 
 
 class TimelineCall(FrozenStruct):
@@ -33,6 +34,14 @@ class TimelineCall(FrozenStruct):
     end: float | None
     label: str
     outcome: CallOutcome = "ok"
+    problem: str = ""  # such as a stale read
+    reply_label: str = ""
+    is_in_flight: bool = False  # its request or reply is still on the way, rather than lost
+
+    @property
+    def text(self) -> str:
+        """The label, and the problem if there is one."""
+        return f"{self.label} ({self.problem})" if self.problem else self.label
 
 
 class Band(FrozenStruct):
@@ -52,7 +61,7 @@ class Band(FrozenStruct):
 
 
 class TimelineMessage(FrozenStruct):
-    """A message between two servers; `arrived` is None if it was lost."""
+    """A message between two servers; `arrived` is None if it was lost or is in flight."""
 
     sender: str
     receiver: str
@@ -60,6 +69,23 @@ class TimelineMessage(FrozenStruct):
     arrived: float | None
     label: str = ""
     is_reply: bool = False
+    is_in_flight: bool = False
+
+    @property
+    def outcome(self) -> str:
+        """One of "arrived", "in flight" and "lost"."""
+        if self.is_in_flight:
+            return "in flight"
+        return "lost" if self.arrived is None else "arrived"
+
+
+class DiskWrite(FrozenStruct):
+    """The interval from an append to the end of its fsync. `end` is None if it goes on."""
+
+    server: str
+    start: float
+    end: float | None
+    label: str
 
 
 class LeaderTerm(FrozenStruct):
@@ -90,7 +116,7 @@ class TimelineMark(FrozenStruct):
 
 
 class Timeline(FrozenStruct):
-    """The contents of a space-time diagram. `lanes` lists the clients, then the servers."""
+    """The contents of a space-time diagram. `lanes` orders the clients and servers."""
 
     lanes: tuple[str, ...]
     operations: tuple[TimelineCall, ...] = ()
@@ -100,6 +126,8 @@ class Timeline(FrozenStruct):
     outages: tuple[Outage, ...] = ()
     marks: tuple[TimelineMark, ...] = ()
     left_out: str = ""  # a sentence for the alt text about what is not drawn
+    disk_writes: tuple[DiskWrite, ...] = ()
+    min_span: float = 0.0
 
     @property
     def has_server_events(self) -> bool:
@@ -109,13 +137,15 @@ class Timeline(FrozenStruct):
     @property
     def span(self) -> float:
         """The time of the last event, in ms."""
-        times: list[float | None] = [band.end for band in self.bands]
+        times: list[float | None] = [self.min_span, *(band.end for band in self.bands)]
         for call in self.operations:
             times += [call.start, call.reached, call.answered, call.end]
         for message in self.messages:
             times += [message.sent, message.arrived]
         for leadership in self.leader_terms:
             times += [leadership.start, leadership.end]
+        for write in self.disk_writes:
+            times += [write.start, write.end]
         for outage in self.outages:
             times += [outage.start, outage.end]
         times += [mark.at for mark in self.marks]
@@ -141,9 +171,7 @@ def space_time_diagram(
 ) -> Picture:
     """Draw messages, leader terms and faults over time, with a lane per client and server."""
     clients = tuple(dict.fromkeys(call.client for call in timeline.operations))
-    drawing = SpaceTimeCanvas.create(
-        timeline.lanes, clients, timeline.span, has_server_events=timeline.has_server_events
-    )
+    drawing = SpaceTimeCanvas.create(timeline.lanes, clients, timeline.span)
     drawing.canvas.text(16, 22, title, "big")
     for band in timeline.bands:
         drawing.draw_band(band.start, band.end, band.lanes, band.label, band.sides)
@@ -154,17 +182,13 @@ def space_time_diagram(
         )
     for outage in timeline.outages:
         drawing.draw_outage(outage.server, outage.start, outage.end, outage.label)
-    for lane in timeline.lanes:
-        lane_calls = [call for call in timeline.operations if call.client == lane]
-        for call in sorted(lane_calls, key=lambda call: call.start):
-            drawing.draw_bar(call.client, call.start, call.end, call.label, call.outcome)
     _draw_messages(drawing, timeline)
-    for call in _sort_by_arrival(timeline.operations):
-        drawing.draw_call(
-            (call.client, call.start, call.end), (call.server, call.reached, call.answered)
-        )
+    for call in timeline.operations:
+        _draw_request_and_reply(drawing, call)
     for mark in timeline.marks:
         drawing.draw_mark(mark.server, mark.at, mark.label, is_loss=mark.is_loss)
+    for lane in timeline.lanes:
+        _draw_bars(drawing, timeline, lane)
     drawing.finish()
     description = alt or _build_alt_text(title, timeline)
     table = (
@@ -177,20 +201,45 @@ def space_time_diagram(
     )
 
 
+def _draw_bars(drawing: SpaceTimeCanvas, timeline: Timeline, lane: str) -> None:
+    bars: list[tuple[float, float | None, str, str, str]] = [
+        (call.start, call.end, call.label, call.outcome, call.problem)
+        for call in timeline.operations
+        if call.client == lane
+    ]
+    bars += [
+        (w.start, w.end, w.label, "fsync", "") for w in timeline.disk_writes if w.server == lane
+    ]
+    bars.sort(key=lambda bar: bar[0])
+    starts = [*(bar[0] for bar in bars), drawing.span]
+    for (start, end, label, kind, problem), following in zip(bars, starts[1:], strict=True):
+        times = start, drawing.span if end is None else end, following
+        drawing.draw_bar(lane, times, label, kind, problem)
+
+
+def _draw_request_and_reply(drawing: SpaceTimeCanvas, call: TimelineCall) -> None:
+    draw = partial(drawing.draw_arrow, ink="client", is_in_flight=call.is_in_flight)
+    draw((call.client, call.start), (call.server, call.reached), "")
+    if call.answered is not None:
+        draw((call.server, call.answered), (call.client, call.end), call.reply_label, is_reply=True)
+
+
 def _draw_messages(drawing: SpaceTimeCanvas, timeline: Timeline) -> None:
     labeled: dict[tuple[str, str, float], None] = {}  # a message to several servers has one label
     for message in timeline.messages:
-        label_key = message.sender, message.label, message.sent
-        label = "" if label_key in labeled else message.label
-        labeled[label_key] = None
-        inks = {
-            term.server: "leader"
-            for term in timeline.leader_terms
-            if _is_sent_by_leader(term, message)
-        }
-        ink = inks.get(message.sender, "follower")
-        ends = (message.sender, message.sent), (message.receiver, message.arrived)
-        drawing.draw_message(*ends, label, ink, is_reply=message.is_reply)
+        label, label_key = message.label, (message.sender, message.label, message.sent)
+        if message.arrived is not None:
+            label = "" if label_key in labeled else label
+            labeled[label_key] = None
+        is_leader = any(_is_sent_by_leader(term, message) for term in timeline.leader_terms)
+        drawing.draw_arrow(
+            (message.sender, message.sent),
+            (message.receiver, message.arrived),
+            label,
+            "leader" if is_leader else "follower",
+            is_reply=message.is_reply,
+            is_in_flight=message.is_in_flight,
+        )
 
 
 def _is_sent_by_leader(leadership: LeaderTerm, message: TimelineMessage) -> bool:
@@ -200,7 +249,7 @@ def _is_sent_by_leader(leadership: LeaderTerm, message: TimelineMessage) -> bool
 
 def _build_alt_text(title: str, timeline: Timeline) -> str:
     calls = _sort_by_arrival(timeline.operations)
-    described = "; ".join(f"{call.client} {call.label}" for call in calls[:_DESCRIBED_COUNT])
+    described = "; ".join(f"{call.client} {call.text}" for call in calls[:_DESCRIBED_COUNT])
     more = len(calls) - _DESCRIBED_COUNT
     tail = f" and {more} more" if more > 0 else ""
     text = f"{title}: lanes {', '.join(timeline.lanes)}."
@@ -212,9 +261,12 @@ def _build_alt_text(title: str, timeline: Timeline) -> str:
         )
     for outage in timeline.outages:
         text += f" {outage.server} {outage.label} at {outage.start:.0f} ms."
+    events = [f" {w.server}: {w.label}." for w in timeline.disk_writes]
+    events += [f" {mark.server}: {mark.label}." for mark in timeline.marks]
+    text += "".join(events[:_DESCRIBED_COUNT])
     text += "".join(f" {band.label}." for band in timeline.bands)
     if timeline.messages:
-        lost = sum(message.arrived is None for message in timeline.messages)
+        lost = sum(message.outcome == "lost" for message in timeline.messages)
         text += f" {len(timeline.messages)} messages between servers, {lost} of them lost."
     return text + (f" {timeline.left_out}" if timeline.left_out else "")
 
@@ -231,7 +283,7 @@ def _build_call_table(operations: Sequence[TimelineCall], bands: Sequence[Band])
     rows: list[tuple[str, ...]] = [
         (
             call.client,
-            call.label,
+            call.text,
             _format_ms(call.start),
             _format_ms(call.reached),
             _format_ms(call.answered),
@@ -259,16 +311,13 @@ def _build_event_table(timeline: Timeline) -> Table:
     """Tabulate all events of a timeline by start time."""
     rows: list[tuple[float, tuple[str, ...]]] = []
     for call in timeline.operations:
-        cells = (call.client, call.label, call.server, _format_ms(call.end), call.outcome)
+        cells = (call.client, call.text, call.server, _format_ms(call.end), call.outcome)
         rows.append((call.start, cells))
     for message in timeline.messages:
         label = message.label or ("a reply" if message.is_reply else "a message")
-        outcome = "lost" if message.arrived is None else "arrived"
+        arrived = _format_ms(message.arrived)
         rows.append(
-            (
-                message.sent,
-                (message.sender, label, message.receiver, _format_ms(message.arrived), outcome),
-            )
+            (message.sent, (message.sender, label, message.receiver, arrived, message.outcome))
         )
     rows += [
         (band.start, (", ".join(band.lanes), band.label, "", _format_ms(band.end), ""))
@@ -282,9 +331,10 @@ def _build_event_table(timeline: Timeline) -> Table:
                 (leadership.server, f"leads in term {leadership.term}", "", until, ""),
             )
         )
-    for outage in timeline.outages:
-        until = "ongoing" if outage.end is None else _format_ms(outage.end)
-        rows.append((outage.start, (outage.server, outage.label, "", until, "")))
+    intervals: list[Outage | DiskWrite] = [*timeline.outages, *timeline.disk_writes]
+    for interval in intervals:
+        until = "ongoing" if interval.end is None else _format_ms(interval.end)
+        rows.append((interval.start, (interval.server, interval.label, "", until, "")))
     rows += [(mark.at, (mark.server, mark.label, "", "", "")) for mark in timeline.marks]
     rows.sort(key=lambda row: row[0])
     columns = ("time", "source", "event", "to", "until", "outcome")

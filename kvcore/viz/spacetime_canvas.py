@@ -1,29 +1,40 @@
 """Layout of a space-time diagram: lanes, arrows, bars and labels.
 
-`spacetime.py` supplies the content. `Labels` keeps the labels of nearby events from overlapping.
+`spacetime.py` supplies the content. Labels are drawn last, the most important first, each in the
+nearest free spot. In a crowded diagram, a label without such a spot appears only in the table.
 """
 
+import math
 from collections.abc import Sequence
+from enum import IntEnum
 from itertools import pairwise
+from typing import TypeAlias
 
 from msgspec import Struct
 
 from kvcore.viz.scale import round_step
 from kvcore.viz.svg import WIDTH, Canvas, Labels
-from kvcore.viz.text_width import width
+from kvcore.viz.text_width import shortened, width
 
-_LEFT, _RIGHT, _TOP = 52, 700, 54
-_LANE, _AXIS_GAP = 78, 58  # between lanes; from the last lane to the axis
-_CLIENT_LANE, _SERVER_LANE = 74, 58  # lane spacing in diagrams with server events
+Point: TypeAlias = tuple[float, float]
+
+_LEFT, _RIGHT, _TOP = 52, 700, 72
+_LANE, _AXIS_GAP = 68, 48  # between lanes; from the last lane to the axis
 _BAR = 20
 _TICKS_COUNT = 9
-_LABEL_SPACING = 60  # minimum distance between identical message labels
-_LOST_FRACTION = 0.55  # how much of a lost message's arrow is drawn
-_STYLE = {
-    "ok": ("client-edge", "client"),
-    "failed": ("lost-edge", "lost"),
-    "unknown": ("unknown-edge dotted", "unknown"),
-}
+_LABEL_GAPS = (5, 14, 24, 36)  # horizontal distances to try between a label and its subject
+_MAX_LABEL_WIDTH = 400
+_MAX_LABELS_COUNT = 100  # more would not fit, and searching for their spots is slow
+_INKS = {"ok": "client", "failed": "lost", "unknown": "unknown", "fsync": "ink"}
+
+
+class _Rank(IntEnum):
+    PROBLEM = 0
+    EVENT = 1
+    INTERVAL = 2
+    CALL = 3
+    LOSS = 4
+    MESSAGE = 5
 
 
 class SpaceTimeCanvas(Struct):
@@ -34,29 +45,18 @@ class SpaceTimeCanvas(Struct):
     clients: tuple[str, ...]
     left: float
     span: float
-    has_server_events: bool
     labels: Labels
-    bar_labels: list[tuple[float, float, str, str]]  # drawn on top of the lines
-    notes: list[tuple[float, Sequence[float], str, str]]  # always drawn
-    message_labels: list[tuple[float, Sequence[float], str, str]]  # drawn if they fit
-    barriers: list[tuple[float, float, float]]  # each partition line: left, right and y
+    queued: list[tuple[_Rank, Sequence[Point], str, str]] = []  # with anchors, text and style
+    barriers: list[tuple[float, float, float]] = []  # each partition line: left, right and y
 
     @staticmethod
-    def create(
-        lanes: Sequence[str], clients: Sequence[str], span: float, *, has_server_events: bool
-    ) -> "SpaceTimeCanvas":
+    def create(lanes: Sequence[str], clients: Sequence[str], span: float) -> "SpaceTimeCanvas":
         """Create an empty diagram and position its lanes."""
         canvas = Canvas()
         left = max([_LEFT, *(24 + width(lane, "bold") for lane in lanes)])
-        heights: dict[str, float] = {}
-        y = float(_TOP + 10)
-        for lane in lanes:
-            heights[lane] = y
-            spacing = _CLIENT_LANE if lane in clients else _SERVER_LANE
-            y += spacing if has_server_events else _LANE
+        heights = {lane: float(_TOP + row * _LANE) for row, lane in enumerate(lanes)}
         labels = Labels(canvas, left, WIDTH - 6)
-        scales = heights, tuple(clients), left, span, has_server_events
-        return SpaceTimeCanvas(canvas, *scales, labels, [], [], [], [])
+        return SpaceTimeCanvas(canvas, heights, tuple(clients), left, span, labels)
 
     def x(self, moment: float) -> float:
         """Return the x coordinate of a time in ms."""
@@ -71,11 +71,9 @@ class SpaceTimeCanvas(Struct):
         """Draw the labeled lanes and the time axis."""
         canvas = self.canvas
         for lane, y in self.heights.items():
-            color = "client" if lane in self.clients else "leader"
-            if self.has_server_events and color == "leader":
-                color = "follower"
+            color = "client" if lane in self.clients else "follower"
             canvas.text(16, y + 4, lane, f"bold {color}")
-            canvas.line(self.left, y, _RIGHT, y, f"{color}-edge")
+            canvas.line(self.left, y, _RIGHT, y, "line-edge")
         step = round_step(self.span / _TICKS_COUNT, 0.1)
         canvas.line(self.left, self.bottom, _RIGHT, self.bottom, "line-edge")
         for number in range(int(self.span / step) + 1):
@@ -97,127 +95,150 @@ class SpaceTimeCanvas(Struct):
         covered = [lane for lane in self.heights if lane in lanes]
         top, foot = self.heights[covered[0]] - 24, self.heights[covered[-1]] + 24
         left, right = self.x(start), self.x(end)
-        if self.has_server_events:
-            foot += 8
         canvas.rect(left, top, right - left, foot - top, "boxed")
-        canvas.rect(left, top, right - left, foot - top, "lost-edge dashed")
+        baselines = [foot - 6]
         for upper, lower in pairwise(covered):
             if _find_side(sides, upper) != _find_side(sides, lower):
                 y = (self.heights[upper] + self.heights[lower]) / 2
                 self.barriers.append((left, right, y))
-                canvas.line(left, y - 2, right, y - 2, "lost-edge", stroke_width="1.4")
-                canvas.line(left, y + 2, right, y + 2, "lost-edge", stroke_width="1.4")
+                canvas.line(left, y - 2, right, y - 2, "lost-edge", stroke_width="2.5")
+                canvas.line(left, y + 2, right, y + 2, "lost-edge", stroke_width="2.5")
+                baselines = [y + 16, y - 8, *baselines]
         text = label if "‖" in label else f"‖ {label}"
-        self.labels.place(left + 6, [foot - 6], text, "small lost")
+        last = max(left, right - width(text, "bold") - 16)
+        self._queue(_Rank.INTERVAL, _spread(last, left, baselines), text, "bold lost")
 
     def draw_leadership(self, server: str, start: float, end: float | None, term: int) -> None:
         """Draw a thick line for the interval in which a server was the leader."""
         y, left = self.heights[server], self.x(start)
         right = self.x(self.span if end is None else end)
         self.canvas.line(left, y, max(right, left + 3), y, "leader-edge", stroke_width="5")
-        self._queue_label(
-            left, (y - 9, y - 22, y + 17), f"▲ leads term {term}", "small bold leader"
-        )
+        anchors = _spread(left, right, (y - 9, y - 16, y + 17))
+        self._queue(_Rank.INTERVAL, anchors, f"▲ leads term {term}", "small bold leader")
 
     def draw_outage(self, server: str, start: float, end: float | None, label: str) -> None:
         """Draw a dashed line for the interval in which a server was down."""
         canvas, y, left = self.canvas, self.heights[server], self.x(start)
         right = self.x(self.span if end is None else end)
         canvas.line(left, y, right, y, "ground-edge", stroke_width="6")
-        canvas.line(left, y, right, y, "line-edge dashed", stroke_width="2")
-        canvas.text(left - 4, y + 5, "×", "bold lost")
-        self._queue_label(left + 8, (y - 9, y + 17, y - 22, y + 30), label, "small bold lost")
+        canvas.line(left, y, right, y, "lost-edge dashed", stroke_width="3")
+        self._draw_cross(left, y)
+        self._queue(_Rank.PROBLEM, _spread(left, right, (y - 9, y + 17)), label, "bold lost")
 
     def draw_mark(self, server: str, at: float, label: str, *, is_loss: bool) -> None:
         """Draw a labeled dot on a server's lane."""
         y, x, ink = self.heights[server], self.x(at), "lost" if is_loss else "ink"
-        self.canvas.circle(x, y, 3.5, ink)
-        self._queue_label(x + 5, (y + 17, y + 30, y - 9, y - 22), label, f"small {ink}")
+        self.canvas.circle(x, y, 5, ink)
+        self.canvas.line(x, y - 15, x, y, f"{ink}-edge")  # visible even if a bar covers the dot
+        anchors = [(x, y + offset) for offset in (-9, 17, -22, 30)]
+        self._queue(_Rank.EVENT, anchors, label, f"small bold {ink}")
 
-    def draw_message(
+    def draw_arrow(
         self,
         sender: tuple[str, float],
         receiver: tuple[str, float | None],
         label: str,
         ink: str,
         *,
-        is_reply: bool,
+        is_reply: bool = False,
+        is_in_flight: bool = False,
     ) -> None:
-        """Draw an arrow between two lanes: dotted for a reply, ending in × if lost."""
-        start = self.x(sender[1]), self.heights[sender[0]]
-        y = self.heights[receiver[0]]
-        tip = None if receiver[1] is None else self.x(receiver[1])
-        self._draw_arrow(start, (tip, y), ink, "dotted" if is_reply else "")
-        if label:
-            lane = start[1]
-            below, above = (lane + 17, lane + 30), (lane - 9, lane - 22)
-            baselines = (*below, *above) if y > lane else (*above, *below)
-            weight = "small bold" if is_reply else "small"
-            self.message_labels.append((start[0] + 4, baselines, label, f"{weight} {ink}"))
-
-    def draw_call(
-        self,
-        client: tuple[str, float, float | None],
-        server: tuple[str, float | None, float | None],
-    ) -> None:
-        """Draw the arrows for a request and its reply."""
-        (name, start, received), (other, reached, answered) = client, server
-        above, below = self.heights[name] + _BAR / 2, self.heights[other]
-        tip = None if reached is None else self.x(reached)
-        self._draw_arrow((self.x(start), above), (tip, below), "client", "")
-        if tip is not None:
-            self.canvas.circle(tip, below, 3.5, "client")
-        if answered is not None:
-            tip = None if received is None else self.x(received)
-            self._draw_arrow((self.x(answered), below), (tip, above), "client", "dotted")
+        """Draw a message. One that has not arrived is either in flight, or lost and ends in ×."""
+        x1, y1, y2 = self.x(sender[1]), self.heights[sender[0]], self.heights[receiver[0]]
+        down, style = math.copysign(1, y2 - y1), "dotted" if is_reply else ""
+        y1 += down * _BAR / 2 * (sender[0] in self.clients)
+        if receiver[1] is not None:
+            x2, y2 = self.x(receiver[1]), y2 - down * _BAR / 2 * (receiver[0] in self.clients)
+        elif is_in_flight:
+            x2, y2 = self.x(self.span), y1 + down * _LANE * 0.6
+            label = f"{label} (in flight)".lstrip()
+        else:
+            self._draw_lost((x1, y1), y2 - down * _LANE / 2, label, style)
+            return
+        self.canvas.arrow((x1, y1), (x2, y2), ink, style)
+        shares = (0.5, 0.65, 0.35, 0.8, 0.2)
+        along = [(x1 + (x2 - x1) * share, y1 + (y2 - y1) * share) for share in shares]
+        anchors = [(x, y + offset) for x, y in along for offset in (-5, 12)]
+        self._queue(_Rank.MESSAGE, anchors, label, f"small {ink}")
 
     def draw_bar(
-        self, client: str, start: float, end: float | None, label: str, outcome: str
+        self, lane: str, times: tuple[float, float, float], label: str, kind: str, problem: str = ""
     ) -> None:
-        """Draw the bar of a client call, with its label inside or, if too long, above."""
-        canvas, y = self.canvas, self.heights[client]
-        left = self.x(start)
-        bar_width = max(self.x(self.span if end is None else end) - left, 6)
-        edge, ink = _STYLE[outcome]
-        canvas.rect(left, y - _BAR / 2, bar_width, _BAR, "ground")
-        canvas.rect(left, y - _BAR / 2, bar_width, _BAR, edge, stroke_width="1.6")
-        if width(label, "small bold") + 8 <= bar_width:
-            self.bar_labels.append((left + bar_width / 2, y + 4, label, f"small bold {ink}"))
-            return
-        over = y - _BAR / 2 - 5
-        self.labels.place(left, (over, over - 13), label, f"small bold {ink}")
+        """Draw a call or an fsync, filled if it has a problem.
+
+        `times` are its start, its end, and the start of the lane's next bar, which may cover it.
+        """
+        canvas, y = self.canvas, self.heights[lane]
+        left, right, covered = map(self.x, times)
+        right = max(right, left + 6)
+        ink = "lost" if problem else _INKS[kind]
+        fill = {"unknown": "term3", "fsync": "boxed"}.get(kind, "lost" if problem else "ground")
+        edge = f"{ink}-edge dotted" if kind == "unknown" else f"{ink}-edge"
+        canvas.rect(left, y - _BAR / 2, right - left, _BAR, fill)
+        canvas.rect(left, y - _BAR / 2, right - left, _BAR, edge, stroke_width="1.6")
+        self._reserve(left, right, y)
+        visible = min(right, covered) - left
+        if width(label, "small bold") + 8 <= visible:
+            color = {"ground": ink, "lost": "ground"}.get(fill, "ink")
+            canvas.text(
+                left + visible / 2, y + 4, label, f"small bold {color}", text_anchor="middle"
+            )
+            label = ""
+        offsets = (25, 39, -17) if y == max(self.heights.values()) else (-17, -31, 25)
+        anchors = [(left - _LABEL_GAPS[0], y + offset) for offset in offsets]
+        if problem:
+            text = f"{label}: {problem}" if label else problem
+            self._queue(_Rank.PROBLEM, anchors, text, "bold lost")
+        else:
+            rank = _Rank.MESSAGE if kind == "fsync" else _Rank.CALL
+            self._queue(rank, anchors, label, f"small bold {ink}")
 
     def finish(self) -> None:
-        """Draw the queued labels on top of the lines. Skip message labels that do not fit."""
-        for x, y, text, style in self.bar_labels:
-            self.canvas.text(x, y, text, f"{style} halo", text_anchor="middle")
-        for x, baselines, text, style in self.notes:
-            self.labels.place(x, baselines, text, f"{style} halo")
-        written: dict[tuple[str, float], float] = {}  # where each label was written last
-        for x, baselines, text, style in self.message_labels:
-            if x - written.get((text, baselines[0]), -_LABEL_SPACING) >= _LABEL_SPACING:
-                written[text, baselines[0]] = x
-                self.labels.place(x, baselines, text, f"{style} halo", required=False)
+        """Draw the queued labels, each to the right or left of one of its anchors."""
+        distinct = dict.fromkeys(self.queued)  # a broadcast is lost at a single point
+        ranked = sorted(distinct, key=lambda label: label[0])
+        for rank, anchors, text, style in ranked[:_MAX_LABELS_COUNT]:
+            length = width(text, style)
+            sides = {_Rank.INTERVAL: (1,), _Rank.EVENT: (-1, 1)}.get(rank, (1, -1))
+            spots = [
+                (x + gap if side > 0 else x - gap - length, y)
+                for gap in _LABEL_GAPS
+                for x, y in anchors
+                for side in sides
+            ]
+            self.labels.place_clear(spots, text, style, may_cover=rank <= _Rank.CALL)
 
-    def _queue_label(self, x: float, baselines: Sequence[float], text: str, style: str) -> None:
+    def _queue(self, rank: _Rank, anchors: Sequence[Point], text: str, style: str) -> None:
         if text:
-            self.notes.append((x, baselines, text, style))
+            text = shortened(text[:_MAX_LABEL_WIDTH], _MAX_LABEL_WIDTH, style)
+            self.queued.append((rank, tuple(anchors), text, style))
 
-    def _draw_arrow(
-        self, start: tuple[float, float], end: tuple[float | None, float], ink: str, style: str
-    ) -> None:
-        """Draw an arrow. If it has no end, it stops with × at a partition line, or halfway."""
-        if end[0] is not None:
-            self.canvas.arrow(start, (end[0], end[1]), ink, style)
-            return
-        x, (top, foot) = start[0] + 14, sorted((start[1], end[1]))
+    def _draw_lost(self, start: Point, last_y: float, label: str, style: str) -> None:
+        """Draw a line that ends in × at the first partition line, or else at `last_y`."""
+        x, (top, foot) = start[0] + 14, sorted((start[1], last_y))
         crossed = [
             y for left, right, y in self.barriers if left <= start[0] <= right and top < y < foot
         ]
-        halfway = start[1] + (end[1] - start[1]) * _LOST_FRACTION
-        y = min(crossed, key=lambda y: abs(y - start[1]), default=halfway)
-        self.canvas.line(*start, x, y, f"lost-edge {style}".rstrip(), stroke_width="1.4")
-        self.canvas.text(x - 4, y + 5, "×", "bold lost halo")
+        y = min(crossed, key=lambda y: abs(y - start[1]), default=last_y)
+        self.canvas.line(*start, x, y, f"lost-edge {style}".rstrip(), stroke_width="2")
+        self._draw_cross(x, y)
+        anchors = [(x, y - 14 if start[1] < y else y + 22), (x, y + 4)]
+        self._queue(_Rank.LOSS, anchors, f"lost: {label}" if label else "lost", "bold lost")
+
+    def _draw_cross(self, x: float, y: float) -> None:
+        self.canvas.circle(x, y, 8, "lost")
+        self.canvas.text(x, y + 5, "×", "big ground", text_anchor="middle")
+        self._reserve(x - 8, x + 8, y)
+
+    def _reserve(self, left: float, right: float, y: float) -> None:
+        """Keep labels off a shape that is centered on `y` and as high as a bar."""
+        self.labels.block(left, right, y - 1)
+        self.labels.block(left, right, y + 8)
+
+
+def _spread(first: float, last: float, baselines: Sequence[float]) -> list[Point]:
+    """Return anchors along an interval."""
+    return [(first + (last - first) * step / 16, y) for y in baselines for step in range(16)]
 
 
 def _find_side(sides: Sequence[Sequence[str]], lane: str) -> int:

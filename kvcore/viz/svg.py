@@ -4,7 +4,7 @@ Diagrams are at most 720 units wide, with a font size of at least 11.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from html import escape
 
 from msgspec import Struct
@@ -23,6 +23,7 @@ class Canvas(Struct):
 
     width: float = WIDTH
     parts: list[str] = []
+    segments: list[tuple[float, float, float, float]] = []  # of the lines, for labels to avoid
 
     def rect(self, x: float, y: float, w: float, h: float, style: str, **attributes: str) -> None:
         """Draw a rectangle with slightly rounded corners."""
@@ -33,6 +34,7 @@ class Canvas(Struct):
         self, x1: float, y1: float, x2: float, y2: float, style: str, **attributes: str
     ) -> None:
         """Draw a straight line."""
+        self.segments.append((x1, y1, x2, y2))
         geometry = f'x1="{x1:g}" y1="{y1:g}" x2="{x2:g}" y2="{y2:g}"'
         self.parts.append(f'<line class="{style}" {geometry}{_format_attributes(attributes)}/>')
 
@@ -108,6 +110,26 @@ class Labels(Struct):
         self.block(x, x + text_width, base)
         self.canvas.text(x, base, text, style)
 
+    def place_clear(
+        self, spots: Iterable[tuple[float, float]], text: str, style: str, *, may_cover: bool = True
+    ) -> None:
+        """Draw `text` at the first spot that no line or label touches.
+
+        Without such a spot, the label covers lines if it `may_cover` them, or else is skipped.
+        """
+        length = width(text, style)
+        inside = [(max(self.left, min(x, self.right - length)), round(y, 1)) for x, y in spots]
+        free = [(x, y) for x, y in inside if self._is_free(x, x + length, y)]
+        for x, y in free:
+            box = (x - 4, y - 12, x + length + 4, y + 5)
+            if not any(_crosses(segment, box) for segment in self.canvas.segments):
+                self.place(x, [y], text, style)
+                return
+        if free and may_cover:
+            x, y = free[0]
+            self.canvas.rect(x - 2, y - 10, length + 4, _LINE_HEIGHT, "ground")
+            self.place(x, [y], text, style)
+
     def block(self, left: float, right: float, base: float) -> None:
         """Reserve a span of a baseline so that no label is placed there."""
         self.occupied.append((left, right, base))
@@ -117,6 +139,15 @@ class Labels(Struct):
             left < other_right + 4 and right + 4 > other_left and abs(base - other) < _LINE_HEIGHT
             for other_left, other_right, other in self.occupied
         )
+
+
+def _crosses(segment: Sequence[float], box: Sequence[float]) -> bool:
+    (x1, y1, x2, y2), (left, top, right, bottom) = segment, box
+    if max(x1, x2) < left or min(x1, x2) > right or max(y1, y2) < top or min(y1, y2) > bottom:
+        return False
+    corners = ((left, top), (right, top), (left, bottom), (right, bottom))
+    sides = [(x2 - x1) * (y - y1) - (y2 - y1) * (x - x1) for x, y in corners]
+    return min(sides) <= 0 <= max(sides)
 
 
 def _format_attributes(attributes: dict[str, str]) -> str:

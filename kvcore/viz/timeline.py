@@ -5,10 +5,12 @@
 
 One second produces thousands of records, but a diagram fits about 40 arrows. The timeline keeps
 leader terms, outages, partitions, election timeouts, truncations, votes, nonempty appends and
-ReadIndex confirmations. Heartbeats are counted, and drawn only on request. Snapshots are omitted.
+ReadIndex confirmations. Heartbeats are only counted. Snapshots are omitted.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcore.sim.tracing.peer_messages import TracedMessage, read_messages
@@ -17,6 +19,7 @@ from kvcore.trace import Field, Trace, read_int
 from kvcore.viz.replay import sides_of
 from kvcore.viz.spacetime import (
     Band,
+    DiskWrite,
     LeaderTerm,
     Outage,
     Timeline,
@@ -54,9 +57,7 @@ def timeline_of(
         lanes=(*dict.fromkeys(operation.client for operation in operations), *servers),
         operations=tuple(operations),
         messages=tuple(
-            _build_arrow(message, group, to_ms)
-            for message in sent
-            if not message.is_heartbeat and (message.arrived or message.is_lost)
+            _build_arrow(message, group, to_ms) for message in sent if not message.is_heartbeat
         ),
         bands=tuple(
             Band(start, stop or to_ms(end), tuple(servers), _label_band(record), sides_of(record))
@@ -80,15 +81,31 @@ def timeline_of(
     )
 
 
+def add_fsyncs(
+    timeline: Timeline, records: Iterable[Trace], group: str, since: Nanos, until: Nanos
+) -> Timeline:
+    """Add each server's fsyncs and commits of the group's entries."""
+    to_ms = _TimeWindow(since, until).to_ms
+    unsynced: dict[str, float] = {}  # by server, the time of its first append since an fsync
+    writes, marks = [], list(timeline.marks)
+    for record in records:
+        if not since <= record.time <= until or record.fields.get("group", group) != group:
+            continue
+        server, at = record.server, to_ms(record.time)
+        if record.kind == "append":
+            unsynced.setdefault(server, at)
+        elif record.kind == "commit":
+            marks.append(TimelineMark(server, at, f"commits #{record.fields['index']}"))
+        elif record.kind in ("sync", "crash", "power-cut") and server in unsynced:
+            label = "write + fsync" if record.kind == "sync" else "write, no fsync"
+            writes.append(DiskWrite(server, unsynced.pop(server), at, label))
+    writes += [DiskWrite(server, at, None, "no fsync yet") for server, at in unsynced.items()]
+    return replace(timeline, disk_writes=tuple(writes), marks=tuple(marks))
+
+
 def _describe_omitted(sent: Sequence[TracedMessage]) -> str:
-    counts = {
-        "heartbeat": sum(msg.is_heartbeat and msg.rpc not in _REPLY_RPCS for msg in sent),
-        "in-flight message": sum(
-            not (msg.is_heartbeat or msg.arrived or msg.is_lost) for msg in sent
-        ),
-    }
-    parts = [f"{count} {kind}{'s' * (count > 1)}" for kind, count in counts.items() if count]
-    return f"Not drawn: {', '.join(parts)}." if parts else ""
+    count = sum(message.is_heartbeat and message.rpc not in _REPLY_RPCS for message in sent)
+    return f"Not drawn: {count} heartbeat{'s' * (count > 1)}." if count else ""
 
 
 class _TimeWindow(FrozenStruct):
@@ -124,7 +141,10 @@ def _build_arrow(
 ) -> TimelineMessage:
     sent, arrived = to_ms(message.sent), None if message.arrived is None else to_ms(message.arrived)
     label, is_reply = _label_message(message, group), message.rpc in _REPLY_RPCS
-    return TimelineMessage(message.sender, message.receiver, sent, arrived, label, is_reply)
+    is_in_flight = arrived is None and not message.is_lost
+    return TimelineMessage(
+        message.sender, message.receiver, sent, arrived, label, is_reply, is_in_flight
+    )
 
 
 def _label_mark(record: Trace) -> str:
@@ -148,12 +168,14 @@ def _read_forwarded_key(fields: Mapping[str, Field], group: str) -> str:
 
 
 def _label_message(message: TracedMessage, group: str) -> str:
-    """Return the label of a message's arrow. Append replies have none."""
+    """Return the label of a message's arrow."""
     match message.rpc:
         case "RequestVote":
             request = "pre-vote?" if message.fields.get("pre") else "vote?"
             return f"{request} term {message.fields.get('term')}"
-        case "VoteReply":
+        case "AppendReply" if message.fields.get("ok") and not message.is_empty:
+            return f"I have #{message.fields['index']}"
+        case "VoteReply" | "AppendReply":
             return "yes" if message.fields.get("ok") else "no"
         case "AppendEntries" if message.indexes:
             first, last = message.indexes[0], message.indexes[-1]
@@ -162,9 +184,9 @@ def _label_message(message: TracedMessage, group: str) -> str:
                 return f"append #{first} {text}".rstrip()
             return f"append #{first}–{last}"
         case "AppendEntries" if message.confirms_read:
-            return "still the leader?"
+            return "am I still the leader?"
         case "" if key := _read_forwarded_key(message.fields, group):
-            return f"forwards {key}"
+            return f"forwarded write of {key}"
         case "TimeoutNow":
             return "campaign now"
         case _:

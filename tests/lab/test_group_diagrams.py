@@ -80,7 +80,7 @@ def test_timeline_has_partition_leaders_and_write_outcomes(partition_run, timeli
     assert (partition_run.first, partition_run.left, partition_run.right) == (1, "unknown", 2)
     assert [(each.label, each.outcome) for each in timeline.operations] == [
         ("put 1 → rev 1", "ok"),
-        ("put 2 ?", "unknown"),
+        ("put 2 ? no reply", "unknown"),
         ("put 3 → rev 2", "ok"),
         ("put 4 → rev 3", "ok"),
     ]
@@ -114,7 +114,9 @@ def test_follower_forwards_put_to_leader(partition_run, timeline):
     follower = next(each.server for each in timeline.operations if each.client == "B")
     leader = next(each.server for each in timeline.leader_terms if each.end is None)
     passed = {
-        (each.sender, each.receiver) for each in timeline.messages if each.label == "forwards a"
+        (each.sender, each.receiver)
+        for each in timeline.messages
+        if each.label == "forwarded write of a"
     }
     assert (follower, leader) in passed
 
@@ -153,7 +155,7 @@ def test_match_and_next_index_agree_with_logs(partition_run):
 
 
 def test_lanes_are_grouped_by_side_and_lost_messages_end_at_the_partition(partition_run, timeline):
-    assert timeline.lanes == ("A", "B", *partition_run.minority, *partition_run.majority)
+    assert timeline.lanes == ("A", *partition_run.minority, *partition_run.majority, "B")
     root = ET.fromstring(space_time_diagram(timeline).svg)
     lines = [each.attrib for each in root.iter(f"{SVG}line") if "lost-edge" in each.get("class")]
     barrier = [float(line["y1"]) for line in lines if line["y1"] == line["y2"]]
@@ -247,6 +249,6 @@ def test_timeline_shows_read_index_round_but_not_heartbeats():
     leader, timeline = run_isolated(script, seed=1, servers=3)
     others = sorted({"n1", "n2", "n3"} - {leader})
     asked = [each for each in timeline.messages if each.sender == leader]
-    assert [each.label for each in asked] == ["still the leader?"] * 2
+    assert [each.label for each in asked] == ["am I still the leader?"] * 2
     assert sorted(each.receiver for each in asked) == others
     assert sorted(each.sender for each in timeline.messages if each.is_reply) == others

@@ -10,6 +10,7 @@ from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 from kvcore.cluster import Cluster, NotSupportedError, run_isolated
 from kvcore.lab import logs, overview, stream, timeline
 from kvcore.player.call_text import describe
+from tests.support.diagram_geometry import find_collisions
 
 
 async def create_bucket(cluster, name="c"):
@@ -70,7 +71,10 @@ def test_describes_each_operation():
 
 def test_diagram_has_one_row_per_call():
     calls, picture = draw(run_key_lifecycle)
-    assert [row[1] for row in picture.table.rows] == [call.label for call in calls]
+    assert [row[1].partition(" (")[0] for row in picture.table.rows] == [
+        call.label for call in calls
+    ]
+    assert "rejected (conflict: the key is at rev 2)" in picture.alt
     assert picture.alt.startswith("calls: lanes A, n1.")
 
 
@@ -86,7 +90,7 @@ def test_reply_after_the_end_is_not_drawn():
         return [timeline(cluster, "c", since=began, until=end) for end in (resumed, None)]
 
     early, late = run_isolated(main, seed=1)
-    assert "A put 5 ?" in early.alt
+    assert "A put 5 ? no reply yet" in early.alt
     assert "A put 5 → rev 1" in late.alt
 
 
@@ -116,3 +120,79 @@ def test_pictures_explain_what_they_cannot_draw():
             logs(external, "c")
     finally:
         external.close()
+
+
+def draw_two_clients(script, *, servers=3, seed=1, **options):
+    """Draw a script in which ann uses the leader, n1, and bo the last server."""
+
+    async def main(cluster):
+        js = (await cluster.connect(name="ann", server="n1")).jetstream(timeout=1)
+        ann = await js.create_key_value(bucket="c", replicas=servers, direct=True)
+        await ann.put("k", b"5")
+        await cluster.set_read_mode("c", "any")
+        js = (await cluster.connect(name="bo", server=f"n{servers}")).jetstream(timeout=1)
+        bo = await js.key_value("c")
+        await asyncio.sleep(0.1)
+        began = cluster.time()
+        await script(cluster, ann, bo)
+        return timeline(cluster, "c", since=began, **options)
+
+    picture = run_isolated(main, seed=seed, servers=servers)
+    assert find_collisions(picture.svg) == []
+    return picture
+
+
+@pytest.mark.parametrize(("servers", "seed"), [(3, 1), (3, 2), (5, 1), (5, 2)])
+def test_put_shows_fsyncs_every_reply_and_commit(servers, seed):
+    async def put(cluster, ann, _):
+        await cluster.slow_links("n1", 0.002)
+        await cluster.slow_links(f"n{servers}", 0.003)
+        await ann.put("k", b"6")
+
+    picture = draw_two_clients(put, servers=servers, seed=seed, fsyncs=True)
+    synced = {row[1]: row[4] for row in picture.table.rows if row[2] == "write + fsync"}
+    replies = [row for row in picture.table.rows if row[2].startswith("I have")]
+    (commit,) = [row for row in picture.table.rows if row[2].startswith("commits")]
+    assert {row[1]: row[0] for row in replies} == {s: at for s, at in synced.items() if s != "n1"}
+    assert commit[0] in [row[4] for row in replies]
+    assert "(in flight)<" in picture.svg
+    assert ">commits #" in picture.svg
+    assert "0 of them lost" in picture.alt
+
+
+@pytest.mark.parametrize("is_partitioned", [True, False])
+def test_only_a_stale_read_is_marked(is_partitioned):
+    async def read(cluster, ann, bo):
+        if is_partitioned:
+            await cluster.partition(["n1", "n2"], ["n3"])
+        await asyncio.gather(ann.put("k", b"6"), bo.get("k"))  # this get may return either value
+        await ann.put("other", b"7")
+        await asyncio.sleep(0.002)
+        await bo.get("k")
+
+    picture = draw_two_clients(read)
+    assert picture.alt.count("stale read") == is_partitioned
+    assert ("acked put</text>" in picture.svg) == is_partitioned
+
+
+@pytest.mark.parametrize("is_concurrent", [True, False])
+def test_only_a_lost_update_is_marked(is_concurrent):
+    async def add_one(kv):
+        await kv.put("k", b"%d" % (int((await kv.get("k")).value) + 1))
+
+    async def increment(_, ann, bo):
+        for batch in [[ann, bo]] if is_concurrent else [[ann], [bo]]:
+            await asyncio.gather(*map(add_one, batch))
+
+    assert draw_two_clients(increment, servers=1).alt.count("lost update") == is_concurrent
+
+
+@pytest.mark.parametrize("fault", ["crash", "power_cut", "pause"])
+def test_crowded_diagram_still_names_the_fault(fault):
+    async def put(cluster, ann, _):
+        await getattr(cluster, fault)("n2")
+        for _ in range(12):
+            await ann.put("k", b"6")
+
+    labels = {text.text for text in ET.fromstring(draw_two_clients(put, fsyncs=True).svg)}
+    assert labels & {"down", "without power", "paused"}

@@ -1,6 +1,6 @@
 """Draw the messages of a bucket's clients and replicas over time."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -12,10 +12,17 @@ from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcore.player.call_text import describe
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.simulation import Simulation
-from kvcore.sim.tracing.kv_protocol import parse_request
+from kvcore.sim.tracing.kv_protocol import (
+    KEY_NOT_FOUND,
+    KeyReply,
+    KeyRequest,
+    parse_reply,
+    parse_request,
+)
+from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.spacetime import Timeline, TimelineCall, space_time_diagram
-from kvcore.viz.timeline import timeline_of
+from kvcore.viz.timeline import add_fsyncs, timeline_of
 
 
 def timeline(
@@ -26,8 +33,11 @@ def timeline(
     until: Time | None = None,
     title: str = "",
     messages: bool = True,
+    fsyncs: bool = False,
 ) -> Picture:
     """Draw a bucket's requests, Raft messages and faults, with a lane per client and server.
+
+    Rejections, stale reads and lost updates among the drawn requests are highlighted.
 
     Args:
         cluster: A simulated cluster. Label its clients with `cluster.connect(name="ann")`.
@@ -37,6 +47,7 @@ def timeline(
         title: The heading.
         messages: Draw the messages between servers, except heartbeats. Over a long time they
             overlap.
+        fsyncs: Also mark the fsyncs and commits of a replicated bucket.
 
     Raises:
         NotSupportedError: The cluster is not simulated.
@@ -53,6 +64,8 @@ def timeline(
     if end < start:
         raise ValueError(f"until={until} is earlier than since={since}.")
     events = collect_timeline(simulated.simulation, bucket, start, end)
+    if fsyncs:
+        events = add_fsyncs(events, simulated.simulation.records, group_name(bucket), start, end)
     if not messages:
         events = replace(events, messages=(), left_out="Messages between servers are not drawn.")
     return space_time_diagram(events, title=title or f"Timeline of {bucket}")
@@ -60,24 +73,52 @@ def timeline(
 
 def collect_timeline(simulation: Simulation, bucket: str, start: Nanos, end: Nanos) -> Timeline:
     """Return a bucket's events in an interval, with the lanes grouped by side of a partition."""
-    requests = sorted(_find_requests(simulation, bucket, start, end), key=lambda each: each.client)
+    calls = list(_find_calls(simulation, bucket, start, end))
+    operations = [_annotate(call, calls, start) for call in calls]
     events = timeline_of(
         simulation.records,
         group_name(bucket),
         servers=tuple(simulation.hosts),
         since=start,
         until=end,
-        operations=[place_call(request, start) for request in requests],
+        operations=sorted(operations, key=lambda call: call.client),
     )
-    clients = [lane for lane in events.lanes if lane not in simulation.hosts]
-    grouped = [name for band in events.bands[:1] for side in band.sides for name in side]
-    servers = [name for name in (*grouped, *simulation.hosts) if name in simulation.hosts]
-    return replace(events, lanes=(*clients, *dict.fromkeys(servers)))
+    if any(call.end is None for call in operations):
+        events = replace(events, min_span=(end - start) / MILLISECOND_NS)
+    return replace(events, lanes=_order_lanes(events, tuple(simulation.hosts)))
 
 
-def _find_requests(
-    simulation: Simulation, bucket: str, start: Nanos, end: Nanos
-) -> Iterator[Exchange]:
+def _order_lanes(events: Timeline, hosts: Sequence[str]) -> tuple[str, ...]:
+    """Put each client above or below the servers, so that its arrows cross no partition."""
+    sides = events.bands[0].sides if events.bands else ()
+    grouped = [name for side in (*sides, hosts) for name in side if name in hosts]
+    clients = {call.client: call.server for call in events.operations}
+    if sides:
+        below = [client for client, server in clients.items() if server not in sides[0]]
+    else:
+        below = [client for client in list(clients)[1::2] if clients[client] == hosts[-1]]
+    return (*(client for client in clients if client not in below), *dict.fromkeys(grouped), *below)
+
+
+class _Call(FrozenStruct):
+    exchange: Exchange
+    request: KeyRequest
+    reply: KeyReply
+    is_in_flight: bool
+
+    @property
+    def revision(self) -> int:
+        return self.reply.revision or 0
+
+    @property
+    def is_acked(self) -> bool:
+        return self.request.op != "get" and self.reply.outcome == "ok"
+
+    def precedes(self, other: "_Call") -> bool:
+        return self.exchange.received is not None and self.exchange.received <= other.exchange.sent
+
+
+def _find_calls(simulation: Simulation, bucket: str, start: Nanos, end: Nanos) -> Iterator[_Call]:
     """Yield the requests for the bucket's keys, as far as they had progressed at `end`."""
     for exchange in simulation.requests():
         if not start <= exchange.sent <= end or exchange.client == INTERNAL_CLIENT:
@@ -85,7 +126,42 @@ def _find_requests(
         request = parse_request(exchange.subject, exchange.headers, exchange.payload)
         if request is not None and request.bucket == bucket:
             steps = ("arrived", "answered", "received")
-            yield replace(exchange, **{s: None for s in steps if (getattr(exchange, s) or 0) > end})
+            later = {step: None for step in steps if (getattr(exchange, step) or 0) > end}
+            seen, reply = replace(exchange, **later), KeyReply("unknown")
+            if seen.received is not None:
+                reply = parse_reply(seen.answer_headers, seen.answer)
+            yield _Call(seen, request, reply, is_in_flight=bool(later))
+
+
+def _annotate(call: _Call, calls: Sequence[_Call], origin: Nanos) -> TimelineCall:
+    placed = place_call(call.exchange, origin)
+    waiting = "no reply yet" if call.is_in_flight else "no reply"
+    return replace(
+        placed,
+        label=f"{placed.label} {waiting}" if placed.end is None else placed.label,
+        problem=_find_problem(call, [c for c in calls if c.request.key == call.request.key]),
+        reply_label="ack" if call.is_acked else "",
+        is_in_flight=call.is_in_flight,
+    )
+
+
+def _find_problem(call: _Call, same_key: Sequence[_Call]) -> str:
+    """Return why a call was rejected, or the write that it missed or overwrote without reading."""
+    if call.reply.outcome != "ok":
+        error = "" if call.reply == KEY_NOT_FOUND else call.reply.error or ""
+        error = error.replace("wrong last sequence: ", "conflict: the key is at rev ")
+        return "unavailable" if error == "503" else error
+    writes = [other for other in same_key if other.is_acked]
+    own = [c for c in same_key if c.exchange.client == call.exchange.client and c.precedes(call)]
+    if call.request.op == "get":
+        for write in writes:
+            if write.precedes(call) and write.revision > call.revision:
+                return f"stale read: misses {write.exchange.client}'s acked {write.request.op}"
+    elif call.request.op == "put" and own and own[-1].reply.value is not None:
+        for write in writes:
+            if own[-1].revision < write.revision < call.revision:
+                return f"lost update: overwrites {write.exchange.client}'s {write.request.op}"
+    return ""
 
 
 def place_call(exchange: Exchange, origin: Nanos) -> TimelineCall:
