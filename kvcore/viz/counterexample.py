@@ -4,7 +4,7 @@
 
 Each client has a row, and each operation is a bar from its start to its end. Operations that do
 not overlap took effect from left to right. The time axis preserves order but is not to scale. The
-violating operation has a thick border, and a dashed line shows which operations preceded it.
+violating operation is filled, and a dashed line shows which operations preceded it.
 """
 
 from collections.abc import Sequence
@@ -90,9 +90,10 @@ def _draw_bar(
 ) -> None:
     x = columns.x(operation.began)
     end = WIDTH - _MARGIN if operation.ended is None else columns.x(operation.ended)
-    canvas.rect(x, y, end - x, _BAR, "boxed" if is_illegal else "client")
-    if is_illegal:
-        canvas.rect(x, y, end - x, _BAR, "lost-edge", stroke_width="3")
+    canvas.rect(x, y, end - x, _BAR, "lost" if is_illegal else "ground")
+    if not is_illegal:
+        edge = "unknown-edge dotted" if operation.ended is None else "client-edge"
+        canvas.rect(x, y, end - x, _BAR, edge, stroke_width="1.6")
 
 
 def _draw_label(
@@ -108,7 +109,8 @@ def _draw_label(
         is_last = until == WIDTH - _MARGIN
         fitting = shortened(text, WIDTH - _MARGIN - 100 if is_last else until - x - 8, style)
         left = min(x + 5, WIDTH - _MARGIN - width(fitting, style))
-        canvas.text(round(left, 1), y - up, fitting, f"{style} halo{ink}")
+        canvas.rect(left, y - up - 10, width(fitting, style), 14, "ground")  # hides the dashed line
+        canvas.text(round(left, 1), y - up, fitting, f"{style}{ink}")
 
 
 def _has_ended(operation: Operation, moment: Nanos) -> bool:

@@ -12,6 +12,7 @@ from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture, Table
 from kvcore.viz.logstrip import StripEntry
 from kvcore.viz.svg import SMALL_CHARACTER, WIDTH, Canvas, fit
+from kvcore.viz.text_width import width as text_width
 
 _LEFT, _NAME_WIDTH, _TOP, _HEAD, _ROW = 16, 112, 38, 58, 40
 _MAX_PITCH, _GAP, _MIN_LABEL_PITCH = 84, 10, 62  # narrower columns show only symbols
@@ -28,7 +29,7 @@ _LEGEND = {
     "initial": "in the initial data",
     "live": "live update",
     "again": "duplicate",
-    "skipped": "matches, never received",
+    "skipped": "skipped: never received",
     "before": "replaced before the watch",
     "removed": "not received, key unknown",
     "other key": "does not match",
@@ -116,8 +117,12 @@ def _to_x(column: int, pitch: float) -> float:
     return round(_LEFT + _NAME_WIDTH + column * pitch, 1)
 
 
+def _measure_box(pitch: float) -> float:
+    return round(pitch - (_GAP if pitch >= _MIN_LABEL_PITCH else 4), 1)
+
+
 def _draw_header(canvas: Canvas, x: float, pitch: float, entry: StripEntry) -> None:
-    width = round(pitch - (_GAP if pitch >= _MIN_LABEL_PITCH else 4), 1)
+    width = _measure_box(pitch)
     is_removed = entry.state == "removed"
     quiet = " follower" if is_removed else ""
     if not is_removed:
@@ -140,9 +145,14 @@ def _draw_row(
         x, state = _to_x(column, pitch), view.state(entry)
         sign, ink = _SYMBOLS[state]
         label = f"{sign} {state}" if pitch >= _MIN_LABEL_PITCH and state != "other key" else sign
-        canvas.text(
-            x + 5, y + 18, label, f"small bold {ink}" if ink != "follower" else "small follower"
-        )
+        if state == "skipped":
+            box = _measure_box(pitch)
+            label = state if text_width(state, "small bold") <= box else sign
+            canvas.rect(x, y + 3, box, 22, "lost")
+            canvas.text(x + box / 2, y + 18, label, "small bold ground", text_anchor="middle")
+        else:
+            style = "small follower" if ink == "follower" else f"small bold {ink}"
+            canvas.text(x + 5, y + 18, label, style)
         if view.initial is not None and entry.revision <= view.initial:
             bar = _to_x(column + 1, pitch) - (5 if pitch >= _MIN_LABEL_PITCH else 3)
     if bar is not None:
@@ -158,7 +168,7 @@ def _draw_legend(
         parts.append("▌ None: the initial data is complete")
     x = float(_LEFT)
     for part in parts:
-        width = len(part) * 6.1 + 18
+        width = text_width(part, "small") + 18
         if x + width > WIDTH and x > _LEFT:
             x, y = float(_LEFT), y + 16
         canvas.text(x, y, part, "small")

@@ -36,7 +36,7 @@ class PriceCall(FrozenStruct):
         """A label such as "put 12" or "get → 12", with a question mark for an unknown outcome."""
         if self.operation == "get":
             return f"get → {self.price}"
-        return f"put {self.price}{' ?' if self.ended == NOT_ANSWERED else ''}"
+        return f"put {self.price}{' ? no reply' if self.ended == NOT_ANSWERED else ''}"
 
 
 def classify_history(calls: Sequence[PriceCall]) -> str:
@@ -149,7 +149,10 @@ def history_diagram(
     if not show_order:
         alt = f"{title}: {', '.join(f'{call.client} {call.label}' for call in calls)}."
         table = Table(table.columns[:-1], tuple(row[:-1] for row in table.rows))
-    height = _TOP + len(clients) * _ROW + 4
+    height = _TOP + len(clients) * _ROW + 12
+    legend = "   ● the instant when a call takes effect" if points else ""
+    canvas.text(_LEFT, height - 10, f"The price starts at {INITIAL_PRICE}.{legend}", "small")
+    canvas.text(_RIGHT, height - 10, "time →", "small", text_anchor="end")
     return Picture(canvas.render(height, title, alt), alt, table)
 
 
@@ -158,7 +161,7 @@ def _draw_bar(
 ) -> None:
     start, end, y = position
     edge = "lost-edge" if is_wrong else "client-edge"
-    style = f"{edge} dashed" if call.ended == NOT_ANSWERED else edge
+    style = "unknown-edge dashed" if call.ended == NOT_ANSWERED else edge
     canvas.rect(start, y, max(end - start, 3), _BAR_HEIGHT, style, stroke_width="1.6")
     label_width = width(call.label, "small")
     x = start + 5

@@ -52,6 +52,19 @@ def find_overlaps(run: ScenarioResult) -> list[Span]:
     ]
 
 
+def _find_gaps(tenures: Sequence[Span]) -> Iterator[Span]:
+    for index, tenure in enumerate(tenures[1:], 1):
+        vacated = max(earlier.end for earlier in tenures[:index])
+        if vacated < tenure.start:
+            yield Span("the job", vacated, tenure.start, "no leader")
+
+
+def _is_stale(write: TimelineEntry, tenures: Sequence[Span]) -> bool:
+    """Return whether another process had taken over before the write."""
+    leaders = [tenure.process for tenure in tenures if tenure.start <= write.time]
+    return bool(leaders) and leaders[-1] != write.source
+
+
 def _find_faults(run: ScenarioResult) -> Iterator[Span]:
     for index, entry in enumerate(run.timeline):
         if entry.kind == "fault" and entry.text in _FAULT_ENDS:
@@ -72,22 +85,27 @@ def draw_leadership(run: ScenarioResult, lease_events: Sequence[TimelineEntry] =
     faults = list(_find_faults(run))
     processes = sorted({entry.source for entry in starts} | {fault.process for fault in faults})
     writes = [entry for entry in run.timeline if entry.text in _WRITE_MARKS]
+    stale = [write for write in writes if _is_stale(write, tenures)]
+    gaps = list(_find_gaps(tenures))
     chart = _LaneChart(processes, starts[0].time, run.seconds + 0.1)
     for overlap in overlaps:
-        chart.draw_overlap(overlap)
+        chart.draw_band(overlap, "term6")
+    for gap in gaps:
+        chart.draw_band(gap, "boxed")
     for tenure in tenures:
         chart.draw_tenure(tenure)
     for fault in faults:
         chart.draw_fault(fault)
     for write in writes:
-        chart.draw_write(write)
+        chart.draw_write(write, is_stale=write in stale)
     for event in lease_events:
         chart.draw_lease_event(event)
     title = "Who believed that it was the leader?"
-    spans = sorted([*tenures, *faults, *overlaps], key=lambda span: span.start)
+    spans = sorted([*tenures, *faults, *overlaps, *gaps], key=lambda span: span.start)
     alt = " ".join(f"{s.process}: {s.label} from {s.start:.1f} to {s.end:.1f} s." for s in spans)
     alt = alt or "No process started the job."
     alt += "".join(f" {e.source}: {e.text} at {e.time:.1f} s." for e in lease_events)
+    alt += "".join(f" {e.source}: stale {e.text} at {e.time:.1f} s." for e in stale)
     legend = "   ".join(f"{mark} {text}" for text, (mark, _) in _WRITE_MARKS.items())
     lease_legend = f"◆ {RENEWED}" if lease_events else ""
     svg = chart.render(title, alt, legend if writes else lease_legend)
@@ -108,7 +126,7 @@ class _LaneChart:
         self._lanes = {name: _TOP + _LANE_HEIGHT * row for row, name in enumerate(processes)}
         self._bottom = _TOP + _LANE_HEIGHT * len(processes)
         self._canvas = Canvas()
-        self._labels = Labels(self._canvas, _LEFT, _RIGHT)
+        self._labels = Labels(self._canvas, _LEFT, WIDTH - 2)
 
     def _to_x(self, seconds: float) -> float:
         share = (seconds - self._start) / (self._end - self._start)
@@ -118,9 +136,9 @@ class _LaneChart:
         left = self._to_x(span.start)
         return left, max(2, self._to_x(span.end) - left)
 
-    def draw_overlap(self, span: Span) -> None:
+    def draw_band(self, span: Span, fill: str) -> None:
         left, width = self._measure(span)
-        self._canvas.rect(left, _TOP - 4, width, self._bottom - _TOP, "term6")
+        self._canvas.rect(left, _TOP - 4, width, self._bottom - _TOP, fill)
         self._labels.place(left, [_TOP - 9], span.label, "small bold lost", required=False)
 
     def draw_tenure(self, span: Span) -> None:
@@ -134,14 +152,18 @@ class _LaneChart:
 
     def draw_fault(self, span: Span) -> None:
         (left, width), y = self._measure(span), self._lanes[span.process] + 45
-        self._canvas.line(
-            left, y, left + max(5, width), y, "unknown-edge dashed", stroke_width="2.5"
-        )
-        self._labels.place(left, [y + 14], span.label, "small unknown", required=False)
+        self._canvas.line(left, y, left + max(5, width), y, "lost-edge dashed", stroke_width="2.5")
+        self._labels.place(left, [y + 14], span.label, "small bold lost", required=False)
 
-    def draw_write(self, write: TimelineEntry) -> None:
+    def draw_write(self, write: TimelineEntry, *, is_stale: bool) -> None:
         mark, color = _WRITE_MARKS[write.text]
         x, y = self._to_x(write.time), self._lanes[write.source] + 13
+        if is_stale:
+            self._canvas.circle(x, y - 4, 9, "lost")
+            label, color = f"stale {write.text}", "ground"
+            spots = [(x + 13, y), (x - 13 - text_width(label, "bold"), y)]
+            self._labels.block(x - 8, x + 8, y)
+            self._labels.place_clear(spots, label, "bold lost")
         self._canvas.text(x, y, mark, f"bold {color}", text_anchor="middle")
 
     def draw_lease_event(self, event: TimelineEntry) -> None:
