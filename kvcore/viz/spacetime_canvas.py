@@ -129,7 +129,7 @@ class SpaceTimeCanvas(Struct):
         """Draw a labeled dot on a server's lane."""
         y, x, ink = self.heights[server], self.x(at), "lost" if is_loss else "ink"
         self.canvas.circle(x, y, 5, ink)
-        self.canvas.line(x, y - 15, x, y, f"{ink}-edge")  # visible even if a bar covers the dot
+        self.canvas.line(x, y - 15, x, y, "ink-edge")  # visible even if a bar covers the dot
         anchors = [(x, y + offset) for offset in (-9, 17, -22, 30)]
         self._queue(_Rank.EVENT, anchors, label, f"small bold {ink}")
 
