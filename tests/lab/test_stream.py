@@ -1,9 +1,13 @@
 """The picture of a bucket's stream, including removed entries."""
 
+import asyncio
+
 import pytest
+from nats.js.api import ConsumerConfig
 
 from kvcore.cluster import run_isolated
 from kvcore.lab import stream
+from kvcore.lab.diagrams import bucket_stream
 
 
 def test_removed_entry_keeps_known_value_and_reason():
@@ -31,4 +35,64 @@ def test_shows_sizes_and_rejects_an_unknown_bucket():
 
     picture = run_isolated(draw, seed=1)
     assert [(each.key, each.value) for each in picture] == [("a", "40 B"), ("b", "0 B")]
-    assert picture.alt.startswith("Stream KV_b: 2 entries")
+    assert picture.alt.startswith("Stream KV_b: 2 messages stored")
+
+
+@pytest.mark.parametrize(
+    ("settings", "action", "reason"),
+    [
+        ({}, lambda kv: kv.purge("a"), "by the purge"),
+        ({"max_msgs_per_subject": 1}, lambda kv: kv.put("a", b"2"), "history limit"),
+        ({"max_msgs": 1, "discard": "old"}, lambda kv: kv.put("b", b"2"), "stream was full"),
+        ({"max_age": 1, "duplicate_window": 1}, lambda _: asyncio.sleep(2), "expired"),
+        ({"max_msgs_per_subject": 1}, lambda kv: kv.purge("a"), ""),
+    ],
+)
+def test_names_the_only_rule_that_removes_a_message(settings, action, reason):
+    async def draw(cluster):
+        js = (await cluster.connect()).jetstream()
+        kv = await js.create_key_value(bucket="b", history=5)
+        await js.update_stream((await js.stream_info("KV_b")).config, **settings)
+        await kv.put("a", b"1")
+        before = await stream(cluster, "b")
+        await action(kv)
+        return await stream(cluster, "b", previous=before)
+
+    first, *_ = run_isolated(draw, seed=1)
+    assert (first.state, first.reason) == ("removed", reason)
+
+
+def read_deliveries(acks, servers=1, wait=0, **settings):
+    """Fetch up to four of five messages, ack some, and return each message's state."""
+
+    async def draw(cluster):
+        js = (await cluster.connect()).jetstream()
+        kv = await js.create_key_value(bucket="b", replicas=servers)
+        for key in "abcde":
+            await kv.put(key, b"1")
+        await js.add_consumer("KV_b", ConsumerConfig(durable_name="c", **settings))
+        for message in await (await js.pull_subscribe_bind("c", stream="KV_b")).fetch(4):
+            if message.metadata.sequence.stream in acks:
+                await message.ack_sync()
+        await asyncio.sleep(wait)
+        return [entry.delivery for entry in await stream(cluster, "b", consumer="c")]
+
+    return run_isolated(draw, seed=1, servers=servers)
+
+
+@pytest.mark.parametrize("servers", [1, 3])
+@pytest.mark.parametrize("acks", [(), (1, 2, 4), (2, 4), (1, 2, 3, 4)])
+def test_marks_acked_pending_and_undelivered_messages(acks, servers):
+    sent = ["acked" if revision in acks else "pending" for revision in range(1, 5)]
+    assert read_deliveries(acks, servers) == [*sent, "undelivered"]
+
+
+def test_skipped_messages_are_not_marked_as_acked():
+    assert read_deliveries((2,), filter_subject="$KV.b.b")[:2] == ["filtered out", "acked"]
+    assert read_deliveries((2,), wait=3, ack_wait=1, max_deliver=1)[:2] == ["given up", "acked"]
+
+
+def test_marks_only_what_the_totals_of_a_real_server_imply(monkeypatch):
+    monkeypatch.setattr(bucket_stream, "_find_consumer_state", lambda *_: None)
+    assert read_deliveries((1, 2, 4))[:4] == ["acked", "acked", "pending", "acked"]
+    assert read_deliveries((1, 3))[:4] == ["acked", "pending", "unknown", "unknown"]

@@ -15,7 +15,7 @@ def test_show_rejects_other_types():
 
 def test_show_prints_text_alternative(capsys):
     show(log_strip([StripEntry(1, "a", "v")], title="b"))
-    assert capsys.readouterr().out.startswith("b: 1 entry, revisions 1 to 1.")
+    assert capsys.readouterr().out.startswith("b: 1 message stored, revisions 1 to 1.")
 
 
 def test_table_escapes_html_and_marks_newlines():

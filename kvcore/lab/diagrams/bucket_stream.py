@@ -1,15 +1,21 @@
 """Draw a bucket's stream. It is read through the JetStream API, so this works on every backend."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
+from nats.js.api import ConsumerInfo, StreamConfig
 from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.buckets import fetch_stream_info
 from kvcore.cluster.replicas import connect_briefly
+from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.jetstream.stream.consumer_state import ConsumerState
 from kvcore.lab.diagrams.servers import require_cluster
+from kvcore.nats.subject import matches
+from kvcore.node.node import Node
+from kvcore.sim.hosts.views import find_leader
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, StripOperation, log_strip
 
@@ -34,6 +40,7 @@ async def stream(
     consumer: str = "",
     previous: Iterable[StripEntry] = (),
     reason: str = "",
+    marks: Mapping[str, int] | None = None,
 ) -> StreamPicture:
     """Draw the messages in a bucket's stream, one box per revision.
 
@@ -42,9 +49,12 @@ async def stream(
         bucket: The bucket's name.
         title: The heading; by default, the stream's name.
         sizes: Show the size of each value instead of its text.
-        consumer: Mark this durable consumer's ack floor and the last revision that it delivered.
+        consumer: Mark each message as acked, pending or undelivered for this durable consumer.
+            A real server reports only totals, which can leave some messages "unknown".
         previous: An earlier result, which supplies the keys and values of removed messages.
         reason: The caption of removed messages, since a stream does not record why they are gone.
+            By default, a message from `previous` names the only rule that would remove it.
+        marks: Revisions after which to draw a line, by label.
 
     Raises:
         ValueError: There is no such bucket or consumer.
@@ -54,23 +64,90 @@ async def stream(
     """
     require_cluster(cluster, "stream")
     async with connect_briefly(cluster) as client:
-        entries = await read_stream(client.jetstream(), bucket, sizes=sizes)
-        marks = await _fetch_position(client.jetstream(), bucket, consumer) if consumer else {}
+        js = client.jetstream()
+        entries = await read_stream(js, bucket, sizes=sizes)
+        config = (await fetch_stream_info(js, bucket)).config if previous else None
+        info = await _fetch_consumer(js, bucket, consumer) if consumer else None
     known = {entry.revision: entry for entry in previous}
+    stored = [entry for entry in entries if entry.state != "removed"]
+    deliveries = _classify_deliveries(cluster, bucket, info, stored) if info else {}
     for position, entry in enumerate(entries):
         if entry.state == "removed":
             gone = known.get(entry.revision, entry)
-            entries[position] = replace(gone, state="removed", reason=gone.reason or reason)
-    strip = log_strip(entries, marks=marks, title=title or f"Stream KV_{bucket}")
+            cause = gone.reason or reason or _infer_reason(gone, stored, config)
+            entries[position] = replace(gone, state="removed", reason=cause, delivery="")
+        else:
+            entries[position] = replace(entry, delivery=deliveries.get(entry.revision, ""))
+    lines = {**(marks or {}), **(_get_position(info) if info else {})}
+    strip = log_strip(entries, marks=lines, title=title or f"Stream KV_{bucket}")
     return StreamPicture(strip.svg, strip.alt, strip.table, tuple(entries))
 
 
-async def _fetch_position(js: JetStreamContext, bucket: str, consumer: str) -> dict[str, int]:
+def _get_position(info: ConsumerInfo) -> dict[str, int]:
+    return {"ack floor": info.ack_floor.stream_seq, "delivered": info.delivered.stream_seq}
+
+
+def _infer_reason(
+    gone: StripEntry, stored: Sequence[StripEntry], config: StreamConfig | None
+) -> str:
+    """Name the rule that removes this message, or return "" unless exactly one does."""
+    if config is None or not gone.key:
+        return ""
+    later = [entry for entry in stored if entry.revision > gone.revision]
+    successors = [entry for entry in later if entry.key == gone.key]
+    was_oldest = len(later) == len(stored)
+    is_limited = max(config.max_bytes or 0, config.max_msgs or 0) > 0
+    rules = {
+        "by the purge": any(entry.operation == "purge" for entry in successors),
+        "history limit": 0 < config.max_msgs_per_subject <= len(successors),
+        "stream was full": was_oldest and is_limited and config.discard == "old",
+        "expired": was_oldest and config.max_age,
+        "by retention": config.retention != "limits",
+    }
+    reasons = [reason for reason, applies in rules.items() if applies]
+    return reasons[0] if len(reasons) == 1 else ""
+
+
+async def _fetch_consumer(js: JetStreamContext, bucket: str, consumer: str) -> ConsumerInfo:
     try:
-        info = await js.consumer_info(f"KV_{bucket}", consumer)
+        return await js.consumer_info(f"KV_{bucket}", consumer)
     except NotFoundError:
         raise ValueError(f"The bucket {bucket!r} has no consumer {consumer!r}.") from None
-    return {"ack floor": info.ack_floor.stream_seq, "delivered": info.delivered.stream_seq}
+
+
+def _classify_deliveries(
+    cluster: BaseCluster, bucket: str, info: ConsumerInfo, stored: Sequence[StripEntry]
+) -> dict[int, str]:
+    """Return each revision's delivery state for a consumer."""
+    config = info.config
+    filters = config.filter_subjects or [config.filter_subject or ">"]
+    wanted = [
+        e.revision for e in stored if any(matches(f, f"$KV.{bucket}.{e.key}") for f in filters)
+    ]
+    sent = [revision for revision in wanted if revision <= info.delivered.stream_seq]
+    # Other policies also move past messages that no client has acked.
+    needs_acks = config.deliver_policy == "all" and config.ack_policy != "none"
+    states = {entry.revision: "filtered out" for entry in stored}
+    states |= dict.fromkeys(wanted, "undelivered")
+    states |= dict.fromkeys(sent, "acked" if needs_acks else "done")
+    if state := _find_consumer_state(cluster, info):
+        states |= dict.fromkeys(state.redeliveries, "given up")
+        return states | dict.fromkeys(state.pending, "pending")
+    if info.num_redelivered and (config.max_deliver or 0) > 0:
+        return states | dict.fromkeys(sent, "unknown")
+    above = [revision for revision in sent if revision > info.ack_floor.stream_seq]
+    if info.num_ack_pending in (0, 1, len(above)):  # the first one above the floor is pending
+        return states | dict.fromkeys(above[: info.num_ack_pending], "pending")
+    return states | dict.fromkeys(above, "unknown") | dict.fromkeys(above[:1], "pending")
+
+
+def _find_consumer_state(cluster: BaseCluster, info: ConsumerInfo) -> ConsumerState | None:
+    if not isinstance(cluster, SimulatedCluster):
+        return None
+    leader = find_leader(cluster.simulation.hosts.values(), info.stream_name)
+    if leader is None or not isinstance(leader.node, Node):
+        return None
+    return leader.node.streams[info.stream_name].consumer_states.get(info.name)
 
 
 async def read_stream(
