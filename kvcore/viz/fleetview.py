@@ -20,7 +20,7 @@ from kvcore.viz.scale import round_step
 from kvcore.viz.svg import WIDTH, Canvas, Labels
 from kvcore.viz.text_width import width
 
-_LEFT, _NAME_WIDTH, _RIGHT, _TOP, _ROW = 16, 34, 16, 70, 14
+_LEFT, _NAME_WIDTH, _RIGHT, _TOP, _ROW = 16, 34, 16, 70, 16
 _BASELINES = (44, 58)  # of the event labels
 _TICKS_COUNT = 8
 _VERSION_STYLES = ("boxed", "leader", "client", "candidate")  # in the order in which they appear
@@ -68,12 +68,15 @@ def fleet_view(
     versions = _assign_version_styles(runs)
     canvas = Canvas()
     canvas.text(_LEFT, 22, title, "big")
+    rules = sorted(_to_x(seconds, scale) for seconds in event_labels)
     bottom = float(_TOP + len(runs) * _ROW)
     for row, (name, history) in enumerate(runs.items()):
         y = _TOP + row * _ROW
-        canvas.text(_LEFT, y + 10.5, name, "small")
+        canvas.text(_LEFT, y + 11, name, "small")
         for run, end in _pair_with_end_times(history, until):
-            _draw_run(canvas, (_to_x(run.since, scale), _to_x(end, scale)), y, run, versions)
+            _draw_run(
+                canvas, (_to_x(run.since, scale), _to_x(end, scale)), y, run, versions, rules=rules
+            )
     _draw_events(canvas, event_labels, scale, bottom)
     bottom = _draw_faults(canvas, fault_spans, scale, bottom)
     _draw_axis(canvas, until, scale, bottom)
@@ -108,7 +111,13 @@ def _pair_with_end_times(runs: Sequence[Run], until: float) -> Iterator[tuple[Ru
 
 
 def _draw_run(
-    canvas: Canvas, span: tuple[float, float], y: float, run: Run, versions: Mapping[str, str]
+    canvas: Canvas,
+    span: tuple[float, float],
+    y: float,
+    run: Run,
+    versions: Mapping[str, str],
+    *,
+    rules: Sequence[float] = (),
 ) -> None:
     left, right = span
     box_width, box_height = round(right - left, 1), _ROW - 2
@@ -128,10 +137,12 @@ def _draw_run(
     if style == "boxed":
         canvas.rect(left, y, box_width, box_height, "line-edge")
     label = f"v{run.version}"
-    if width(label, "small bold") + 6 <= box_width:
-        canvas.text(
-            left + 4, y + 10.2, label, "small bold" + ("" if style == "boxed" else " ground")
-        )
+    label_width = width(label, "small bold") + 6
+    for x in rules:  # move the label past the events' lines
+        if left < x < left + label_width:
+            left = x
+    if left + label_width <= right:
+        canvas.text(left + 4, y + 11, label, "small bold" + ("" if style == "boxed" else " ground"))
 
 
 def _draw_events(canvas: Canvas, events: Mapping[float, str], scale: float, bottom: float) -> None:
@@ -175,6 +186,7 @@ def _draw_legend(canvas: Canvas, runs: Runs, versions: Mapping[str, str], y: flo
             _draw_run(canvas, (x, x + 26), y - 10, run, versions)
             canvas.text(x + 32, y, state, "small")
             x += 44 + width(state, "small")
+    canvas.text(WIDTH - _RIGHT, y, "one row per service", "small follower", text_anchor="end")
 
 
 def at_most(runs: Runs, until: float) -> dict[str, int]:
