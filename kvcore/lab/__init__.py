@@ -12,7 +12,7 @@ from kvcore.cluster.notebook import SHELL, running_ipython
 from kvcore.lab.checks.exercise import check, hint, reveal, show_trace, use
 from kvcore.lab.diagrams.bucket_stream import stream
 from kvcore.lab.diagrams.messages import timeline
-from kvcore.lab.diagrams.raft_logs import logs, overview
+from kvcore.lab.diagrams.raft_logs import log_stages, logs, overview
 from kvcore.lab.jupyterlite.kernel import patch_kernel
 from kvcore.lab.jupyterlite.long_cells import LongCells
 from kvcore.lab.jupyterlite.stored_outputs import use_stored_outputs
@@ -32,6 +32,7 @@ __all__ = [
     "check",
     "check_tools",
     "hint",
+    "log_stages",
     "logs",
     "outcome",
     "overview",

@@ -130,7 +130,7 @@ class RaftHarness:
         self._latency = _ns(latency[0]), _ns(latency[1])
         self._invariants = Invariants() if check_invariants else None
         self._trace_messages = trace_messages
-        self._blocked_links: set[tuple[str, str]] = set()
+        self.blocked_links: set[tuple[str, str]] = set()
         self._wiped_logs: list[tuple[str, tuple[Entry, ...]]] = []
         self._start_ids, self._read_ids = count(1), count(1)
         self._initial_members = Members(tuple(self.names))
@@ -293,12 +293,12 @@ class RaftHarness:
         """Partition the network: drop messages between servers on different sides until `heal`."""
         links = {(a, b) for side in sides for a, b in product(side, repeat=2)}
         self.servers.require(*(name for name, _ in sorted(links)))
-        self._blocked_links = set(product(self.names, self.names)) - links
+        self.blocked_links = set(product(self.names, self.names)) - links
         self.in_flight = [(to, m) for to, m in self.in_flight if (m.sender, to) in links]
 
     def heal(self) -> None:
         """End the partition."""
-        self._blocked_links = set()
+        self.blocked_links = set()
 
     # Time
 
@@ -494,7 +494,7 @@ class RaftHarness:
 
     def _send(self, sender: str, messages: Iterable[Addressed]) -> None:
         for to, message in messages:
-            if (sender, to) not in self._blocked_links:
+            if (sender, to) not in self.blocked_links:
                 self.in_flight.append((to, message))
 
     def _receive(self, to: str, message: Message) -> None:

@@ -10,13 +10,14 @@ client to its server and from the leader to its followers.
 from collections.abc import Sequence
 
 from kvcore.viz.figure import Picture, Table
-from kvcore.viz.serverlogs import ServerLog
+from kvcore.viz.servercard import get_role_color
+from kvcore.viz.serverlogs import Links, LogEntry, ServerLog, describe_server
 from kvcore.viz.svg import WIDTH, Canvas
 from kvcore.viz.text_width import shortened
 
 _LEFT, _TOP, _ROW_HEIGHT, _PITCH = 16, 60, 62, 80
-_CLIENT_WIDTH, _LINK_X, _PROCESS_X, _DISK_X = 112, 168, 196, 424  # a width, then x coordinates
-_PROCESS_WIDTH, _DISK_WIDTH, _ROUND = 162, WIDTH - _LEFT - _DISK_X, 8
+_CLIENT_WIDTH, _LINK_X, _PROCESS_X, _DISK_X = 112, 160, 224, 424  # a width, then x coordinates
+_PROCESS_WIDTH, _DISK_WIDTH, _ROUND = 140, WIDTH - _LEFT - _DISK_X, 8
 _ENTRY_WIDTH, _MAX_ENTRIES = 124, 2
 _HEADINGS = (
     (_LEFT, "client"),
@@ -26,30 +27,35 @@ _HEADINGS = (
 INTERNAL_ENTRIES = ("", "members", "no-op")  # Raft's internal entries
 
 
-def cluster_overview(logs: Sequence[ServerLog], *, client_at: str = "", title: str = "") -> Picture:
+def cluster_overview(
+    logs: Sequence[ServerLog], *, client_at: str = "", blocked: Links = (), title: str = ""
+) -> Picture:
     """Draw one row per server. `client_at` names the server that the client is connected to."""
     canvas = Canvas()
-    canvas.text(_LEFT, 22, title, "big")
+    canvas.text(_LEFT, 22, title or "The cluster", "big")
     for x, head in _HEADINGS:
         canvas.text(x, _TOP - 12, head, "small follower")
-    height = len(logs) * _PITCH - (_PITCH - _ROW_HEIGHT)
+    height = max(1, len(logs)) * _PITCH - (_PITCH - _ROW_HEIGHT)
     canvas.rect(_LEFT, _TOP, _CLIENT_WIDTH, height, "boxed")
     canvas.rect(_LEFT, _TOP, _CLIENT_WIDTH, height, "client-edge", stroke_width="2")
     for line, (text, style) in enumerate((("this notebook", "bold client"), ("nats-py", "small"))):
         base = _TOP + height / 2 + 16 * line
         canvas.text(_LEFT + _CLIENT_WIDTH / 2, base, text, style, text_anchor="middle")
-    _draw_links(canvas, logs)
+    _draw_links(canvas, logs, blocked)
+    newest = max(logs, key=lambda log: log.commit, default=ServerLog(""))
+    committed = [entry for entry in newest.entries if entry.index <= newest.commit]
     for row, log in enumerate(logs):
         y = _TOP + row * _PITCH
-        _draw_process(canvas, y, log)
-        _draw_disk(canvas, y, log)
+        _draw_process(canvas, y, log, describe_server(log, logs))
+        _draw_disk(canvas, y, log, [entry for entry in committed if entry.index > log.last_index])
         if log.name == client_at:
-            canvas.arrow((_LEFT + _CLIENT_WIDTH + 2, y + 20), (_PROCESS_X - 3, y + 20), "client")
+            canvas.arrow((_LEFT + _CLIENT_WIDTH + 2, y + 18), (_PROCESS_X - 3, y + 18), "client")
+            canvas.text(_LINK_X + 6, y + 11, "requests", "small client")
     description = _build_alt_text(logs, client_at)
     table = Table(
         ("server", "process", "client", "on its disk"),
         tuple(
-            (e.name, _describe_state(e), "here" * (e.name == client_at), _describe_writes(e))
+            (e.name, describe_server(e, logs), "here" * (e.name == client_at), _describe_writes(e))
             for e in logs
         ),
     )
@@ -60,41 +66,43 @@ def cluster_overview(logs: Sequence[ServerLog], *, client_at: str = "", title: s
     )
 
 
-def _draw_links(canvas: Canvas, logs: Sequence[ServerLog]) -> None:
-    """Draw arrows from the leader to the other running servers."""
+def _draw_links(canvas: Canvas, logs: Sequence[ServerLog], blocked: Links) -> None:
+    """Draw arrows from the newest leader to the running servers that it can reach."""
     y_by_server = {
-        log.name: _TOP + row * _PITCH + 44 for row, log in enumerate(logs) if not log.down
+        log.name: _TOP + row * _PITCH + 48 for row, log in enumerate(logs) if not log.down
     }
-    leaders = [log.name for log in logs if log.role == "leader" and not log.down]
-    if not leaders or len(y_by_server) < 2:
+    leaders = [log for log in logs if log.role == "leader" and not (log.down or log.status)]
+    if not leaders:
         return
-    canvas.line(
-        _LINK_X, min(y_by_server.values()), _LINK_X, max(y_by_server.values()), "leader-edge"
-    )
+    leader = max(leaders, key=lambda log: log.term).name
+    start = y_by_server.pop(leader)
     for name, y in y_by_server.items():
-        if name == leaders[0]:
-            canvas.line(_LINK_X, y, _PROCESS_X, y, "leader-edge")
-        else:
-            canvas.arrow((_LINK_X, y), (_PROCESS_X - 3, y), "leader")
+        if (leader, name) in blocked:
+            canvas.text(_LINK_X + 4, y, "partition", "small bold lost")
+            continue
+        canvas.path(f"M{_PROCESS_X} {start}H{_LINK_X}V{y}", "leader-edge", stroke_width="1.4")
+        canvas.arrow((_LINK_X, y), (_PROCESS_X - 3, y), "leader")
+        canvas.text(_LINK_X + 6, y - 7, "copies", "small leader")
 
 
-def _draw_process(canvas: Canvas, y: float, log: ServerLog) -> None:
-    role = "follower" if log.down else log.role
-    edge = "line-edge dashed" if log.down else f"{role}-edge"
-    if not log.down:
-        canvas.rect(_PROCESS_X, y, _PROCESS_WIDTH, _ROW_HEIGHT, "boxed")
-    canvas.rect(_PROCESS_X, y, _PROCESS_WIDTH, _ROW_HEIGHT, edge, stroke_width="2")
-    canvas.text(_PROCESS_X + 12, y + 26, log.name, f"big {role}" + " struck" * log.down)
-    sign = "▲ " if role == "leader" else ""
-    canvas.text(_PROCESS_X + 12, y + 46, sign + _describe_state(log), f"bold {role}")
+def _draw_process(canvas: Canvas, y: float, log: ServerLog, state: str) -> None:
+    role, is_faulty = get_role_color(log.role), state != log.role
+    canvas.rect(_PROCESS_X, y, _PROCESS_WIDTH, _ROW_HEIGHT, "lost" if is_faulty else "boxed")
+    if not is_faulty:
+        stroke = "4" if role == "leader" else "1.2"
+        canvas.rect(_PROCESS_X, y, _PROCESS_WIDTH, _ROW_HEIGHT, f"{role}-edge", stroke_width=stroke)
+    ink = "ground" if is_faulty else role
+    canvas.text(_PROCESS_X + 12, y + 26, log.name, f"big {ink}")
+    sign = "× " if log.down else "▲ " if role == "leader" else ""
+    canvas.text(_PROCESS_X + 12, y + 46, sign + state, f"bold {ink}")
     if not log.down:
         right = _PROCESS_X + _PROCESS_WIDTH
         canvas.arrow((right + 3, y + _ROW_HEIGHT / 2), (_DISK_X - 4, y + _ROW_HEIGHT / 2), role)
         canvas.text((right + _DISK_X) / 2, y + 24, "writes", "small follower", text_anchor="middle")
 
 
-def _draw_disk(canvas: Canvas, y: float, log: ServerLog) -> None:
-    """Draw a disk with the latest writes in its log."""
+def _draw_disk(canvas: Canvas, y: float, log: ServerLog, missing: Sequence[LogEntry]) -> None:
+    """Draw a disk with the latest writes in its log, and count the committed ones that it lacks."""
     left, right, arc = _DISK_X, _DISK_X + _DISK_WIDTH, f"{_DISK_WIDTH / 2:g} {_ROUND}"
     top, foot = y + _ROUND, y + _ROW_HEIGHT - _ROUND
     body = f"M{left} {top}A{arc} 0 0 1 {right} {top}V{foot}A{arc} 0 0 1 {left} {foot}Z"
@@ -102,27 +110,26 @@ def _draw_disk(canvas: Canvas, y: float, log: ServerLog) -> None:
     canvas.path(body, "ink-edge", stroke_width="1.4")
     canvas.path(f"M{left} {top}A{arc} 0 0 0 {right} {top}", "ink-edge", stroke_width="1.4")
     changes = [entry.text for entry in log.entries if entry.text not in INTERNAL_ENTRIES]
-    for column, text in enumerate(changes[-_MAX_ENTRIES:]):
+    if behind := sum(entry.text not in INTERNAL_ENTRIES for entry in missing):
+        changes.append(f"{behind} write{'s' * (behind > 1)} missing")
+    changes = changes[-_MAX_ENTRIES:]
+    for column, text in enumerate(changes):
+        is_gap = behind and column == len(changes) - 1
         x = left + 10 + column * (_ENTRY_WIDTH + 8)
         canvas.rect(x, y + 22, _ENTRY_WIDTH, 26, "ground")
-        canvas.rect(x, y + 22, _ENTRY_WIDTH, 26, "ink-edge")
-        style = "small mono bold"
+        canvas.rect(x, y + 22, _ENTRY_WIDTH, 26, "lost-edge dotted" if is_gap else "ink-edge")
+        style = "small bold lost" if is_gap else "small mono bold"
         shown = shortened(text, _ENTRY_WIDTH - 10, style)
         canvas.text(x + _ENTRY_WIDTH / 2, y + 39, shown, style, text_anchor="middle")
     if not changes:
         canvas.text(left + 14, y + 39, _describe_writes(log), "small follower")
 
 
-def _describe_state(log: ServerLog) -> str:
-    return "crashed" if log.down else log.role
-
-
 def _describe_writes(log: ServerLog) -> str:
     if log.role == "unknown":
         return "not visible to clients"
-    return (
-        ", ".join(e.text for e in log.entries if e.text not in INTERNAL_ENTRIES) or "no writes yet"
-    )
+    writes = [entry.text for entry in log.entries if entry.text not in INTERNAL_ENTRIES]
+    return ", ".join(["compacted entries"] * bool(log.compacted) + writes) or "no writes yet"
 
 
 def _build_alt_text(logs: Sequence[ServerLog], client_at: str) -> str:
@@ -130,6 +137,7 @@ def _build_alt_text(logs: Sequence[ServerLog], client_at: str) -> str:
         f"The client is connected to {client_at}." if client_at else "The client has no connection."
     )
     sentences = [
-        f"{log.name}: {_describe_state(log)}; on its disk: {_describe_writes(log)}." for log in logs
+        f"{log.name}: {describe_server(log, logs)}; on its disk: {_describe_writes(log)}."
+        for log in logs
     ]
     return " ".join((connection, *sentences))

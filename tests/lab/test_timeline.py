@@ -8,7 +8,7 @@ from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 
 from kvcore.cluster import Cluster, NotSupportedError, run_isolated
-from kvcore.lab import logs, overview, stream, timeline
+from kvcore.lab import logs, stream, timeline
 from kvcore.player.call_text import describe
 from tests.support.diagram_geometry import find_collisions
 
@@ -106,10 +106,6 @@ def test_pictures_explain_what_they_cannot_draw():
             timeline(cluster, "d", since=0)
         with pytest.raises(ValueError, match="earlier than"):
             timeline(cluster, "c", since=cluster.time(), until=0)
-        with pytest.raises(ValueError, match="only one replica"):
-            logs(cluster, "c")
-        with pytest.raises(ValueError, match="only one replica"):
-            overview(cluster, "c")
         with pytest.raises(ValueError, match="Name the bucket"):
             logs(cluster)
 

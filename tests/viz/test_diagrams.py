@@ -149,22 +149,9 @@ def test_strip_marks_latest_and_removed_entries():
     assert strip.table.rows[0] == ("1", "a", "put", "v", "removed", "history 1")
     assert strip.table.rows[3] == ("4", "b", "delete", "(no value)", "committed", "last of b")
     assert strip.alt == (
-        "bucket b: 4 entries, revisions 1 to 4, 1 of them removed, ack floor 3. "
-        "The last entry of each key: a at 3, b at 4."
+        "bucket b: 3 messages stored and 1 removed, revisions 1 to 4, ack floor 3. "
+        "The last message of each key: a at 3, b at 4."
     )
-
-
-def test_strip_marks_uncommitted_and_truncated_entries():
-    cut = StripEntry(1, "a", "v", state="truncated", term=1)
-    strip = log_strip([cut, StripEntry(2, "a", "w", state="uncommitted", term=2)])
-    root = ET.fromstring(strip.svg)
-    classes = [each.get("class") for each in root.iter(f"{SVG}rect")]
-    assert "lost-edge dashed" in classes
-    assert "ink-edge dashed" in classes
-    assert "boxed" not in classes
-    assert any(each.get("class") == "lost-edge" for each in root.iter(f"{SVG}line"))
-    assert {"× truncated", "not committed", "t1", "t2"} <= set(texts(strip))
-    assert strip.table.columns[1] == "term"
 
 
 def test_long_strip_is_collapsed_but_table_is_complete():
@@ -265,7 +252,7 @@ def test_overview_shows_disk_of_crashed_server():
         "The client is connected to n2. n1: crashed; on its disk: a=v. n2: "
     )
     assert picture.table.rows[1] == ("n2", "follower", "here", "no writes yet")
-    assert picture.svg.count("struck") - picture.svg.count(".struck") == 1
+    assert texts(picture).count("× crashed") == 1
 
 
 def test_disk_layers_show_loss_per_fault():

@@ -150,9 +150,9 @@ def test_truncated_entry_keeps_index_and_term():
     assert first.entries == (LogEntry(1, 1, "a=1"), LogEntry(2, 2, "a=3"))
     assert first.truncated == (LogEntry(2, 1, "a=2"),)
     picture = server_logs(logs)
-    assert "truncated" in texts(picture)
+    assert "× truncated on n1" in texts(picture)
     assert ("n1", "2", "1", "a=2", "truncated") in picture.table.rows
-    assert ("n1", "2", "2", "a=3", "not committed") in picture.table.rows
+    assert ("n1", "2", "2", "a=3", "not known to be committed") in picture.table.rows
     assert "truncated 2 of term 1" in picture.alt
 
 
@@ -160,8 +160,8 @@ def test_committed_entries_are_solid_and_uncommitted_dashed():
     log = ServerLog("n1", (LogEntry(1, 1, "a=1"), LogEntry(2, 2, "a=2")), 1, "leader", 2)
     picture = server_logs([log], pointers=[])
     boxes = [each.get("class") for each in ET.fromstring(picture.svg).iter(f"{SVG}rect")]
-    assert boxes == ["ground", "term1", "leader-edge", "term2", "leader-edge dashed"]
-    assert [row[-1] for row in picture.table.rows] == ["committed", "not committed"]
+    assert boxes == ["ground", "leader", "term1", "leader-edge", "term2", "leader-edge dashed"]
+    assert [row[-1] for row in picture.table.rows] == ["committed", "not known to be committed"]
 
 
 def test_shows_match_and_next_index():
@@ -176,7 +176,7 @@ def test_shows_match_and_next_index():
 def test_long_log_is_collapsed_with_hidden_count():
     logs = [ServerLog(f"n{n}", tuple(LogEntry(i, 1) for i in range(1, 40 - n))) for n in (1, 2)]
     picture = server_logs(logs)
-    assert {"#1", "#38", "31 more"} <= set(texts(picture))
+    assert {"#33", "#38", "31 more"} <= set(texts(picture))
     assert len([each for each in texts(picture) if each.endswith("more")]) == 2
     assert len(picture.table.rows) == 38 + 37
 

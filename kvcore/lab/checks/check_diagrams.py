@@ -12,7 +12,7 @@ from msgspec.structs import astuple, replace
 from kvcore.frames import decode_text
 from kvcore.lab.checks.feedback import clip
 from kvcore.lab.diagrams.messages import place_call
-from kvcore.lab.diagrams.raft_logs import convert_state, read_server_log
+from kvcore.lab.diagrams.raft_logs import convert_state, logs
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.kv_protocol import parse_reply, parse_request
 from kvcore.verify.model_checker import Counterexample
@@ -110,13 +110,10 @@ def build_strip_entry(
 
 def defer_logs(group: RaftHarness) -> DeferredDiagram:
     """Return a diagram of the roles and logs of a group's servers."""
-    return lambda: server_logs(
-        [read_server_log(group, name) for name in sorted(group.names)],
-        title="The servers at the end of the failing run",
-    )
+    return partial(logs, group, title="The servers at the end of the failing run")
 
 
 def defer_violation(counterexample: Counterexample) -> DeferredDiagram | None:
     """Return a diagram of the state that violates a safety property, if one was reached."""
-    logs = [convert_state(state) for state in counterexample.states]
-    return partial(server_logs, logs, title=f"{counterexample.name} is violated") if logs else None
+    rows = [convert_state(state) for state in counterexample.states]
+    return partial(server_logs, rows, title=f"{counterexample.name} is violated") if rows else None

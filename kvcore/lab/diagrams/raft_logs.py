@@ -1,6 +1,6 @@
 """Draw the Raft logs of a bucket's replicas."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
@@ -9,16 +9,20 @@ from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.frames import decode_text
 from kvcore.lab.diagrams.servers import group_name, require_cluster, require_simulated
+from kvcore.node.consensus.entry_text import describe_entry
 from kvcore.node.node import Node
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.state import Role, State
-from kvcore.sim.hosts.views import ReplicaView
+from kvcore.sim.hosts.host import HostState, SimulatedHost
+from kvcore.trace import Trace, read_int
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
 from kvcore.viz.overview import cluster_overview
 from kvcore.viz.replay import logs_at
-from kvcore.viz.serverlogs import LogEntry, Pointers, ServerLog, server_logs
+from kvcore.viz.serverlogs import LogEntry, Pointers, ServerLog, server_logs, staged_logs
+
+_TITLE = "The servers' logs"
 
 
 def logs(
@@ -28,7 +32,7 @@ def logs(
     title: str = "",
     indexes: bool = False,
 ) -> Picture:
-    """Draw each server's Raft log, including the entries that it has truncated.
+    """Draw each server's Raft log, and mark faults and missing or truncated entries.
 
     Args:
         cluster: A simulated cluster, or a `RaftHarness`.
@@ -38,22 +42,56 @@ def logs(
 
     Raises:
         NotSupportedError: The cluster is not simulated.
-        ValueError: There is no such bucket, or it has only one replica.
+        ValueError: There is no such bucket.
 
     Example:
         >>> logs(cluster, "flags")
     """
-    if isinstance(cluster, RaftHarness):
-        rows: Sequence[ServerLog] = [read_server_log(cluster, name) for name in cluster.names]
-        replicas = [cluster[name] for name in cluster.running]
-    else:
-        simulated = require_simulated(cluster, bucket, "logs")
-        rows = _list_replica_logs(simulated, bucket)
-        nodes = [host.node for host in simulated.simulation.hosts.values()]
-        groups = [node.groups.get(group_name(bucket)) for node in nodes if isinstance(node, Node)]
-        replicas = [group.raft for group in groups if group is not None]
-    pointers = _find_pointers(replicas) if indexes else []
-    return server_logs(rows, pointers=pointers, title=title or "The servers' logs")
+    if not isinstance(cluster, RaftHarness):
+        simulated = _require_bucket(cluster, bucket, "logs")
+        return draw_group_logs(simulated, bucket, title=title, indexes=indexes)
+    return server_logs(
+        _read_harness(cluster),
+        pointers=_find_pointers([cluster[name] for name in cluster.running]) if indexes else (),
+        blocked=cluster.blocked_links,
+        title=title or _TITLE,
+    )
+
+
+def log_stages(stages: Mapping[str, RaftHarness]) -> Picture:
+    """Draw the logs of several `RaftHarness` groups side by side, each under its heading.
+
+    Example:
+        >>> log_stages({"Before": first_group, "After": second_group})
+    """
+    return staged_logs({title: _read_harness(group) for title, group in stages.items()})
+
+
+def draw_group_logs(
+    cluster: SimulatedCluster, bucket: str, *, title: str = "", indexes: bool = False
+) -> Picture:
+    """Like `logs`, but the bucket need not exist, and "" stands for the meta group."""
+    rafts = [_find_raft(host, group_name(bucket)) for host in cluster.simulation.hosts.values()]
+    return server_logs(
+        _list_replica_logs(cluster, bucket),
+        pointers=_find_pointers([raft for raft in rafts if raft]) if indexes else (),
+        blocked=cluster.simulation.links.cut_directions,
+        title=title or _TITLE,
+    )
+
+
+def _require_bucket(cluster: BaseCluster, bucket: str, function: str) -> SimulatedCluster:
+    """Like `require_simulated`, but reject a misspelled name even while servers are down."""
+    simulated = require_simulated(cluster, bucket, function)
+    groups = (record.fields.get("group") for record in simulated.simulation.records.history())
+    if not any(view.role for view in simulated.views(bucket)) and group_name(bucket) not in groups:
+        raise ValueError(f"There is no bucket {bucket!r}.")
+    return simulated
+
+
+def _find_raft(host: SimulatedHost, group: str) -> Raft | None:
+    replica = host.node.groups.get(group) if isinstance(host.node, Node) else None
+    return None if replica is None else replica.raft
 
 
 def _find_pointers(replicas: Sequence[Raft]) -> list[Pointers]:
@@ -63,74 +101,99 @@ def _find_pointers(replicas: Sequence[Raft]) -> list[Pointers]:
     return [Pointers(peer.name, peer.match, peer.next) for peer in followers]
 
 
-def read_server_log(group: RaftHarness, name: str) -> ServerLog:
-    """Return one server's row for `server_logs`."""
-    return replace(
-        convert_state(group.state(name)),
-        truncated=tuple(map(_label_entry, group.truncated[name])),
-        down=name not in group.running,
+def _read_harness(group: RaftHarness) -> list[ServerLog]:
+    return [
+        replace(
+            convert_state(group.state(name)),
+            truncated=tuple(LogEntry(e.index, e.term, _label(e)) for e in group.truncated[name]),
+            down=name not in group.running,
+        )
+        for name in sorted(group.names)
+    ]
+
+
+def _label(entry: Entry) -> str:
+    label = {EntryKind.NOOP: "no-op", EntryKind.MEMBERS: "members"}.get(entry.kind)
+    return label or decode_text(entry.data)
+
+
+def convert_state(state: State, label: Callable[[Entry], str] = _label) -> ServerLog:
+    """Return a Raft state as a row for `server_logs`."""
+    log, term = state.log, state.hard.term
+    entries = tuple(LogEntry(e.index, e.term, label(e)) for e in log.entries if e.index > log.base)
+    return ServerLog(
+        state.server, entries, state.commit, state.role.value, term, compacted=log.base
     )
 
 
-def convert_state(state: State) -> ServerLog:
-    """Return a Raft state as a row for `server_logs`."""
-    entries = tuple(map(_label_entry, state.log.entries))
-    log = ServerLog(state.server, entries, state.commit, "follower", state.hard.term)
-    if state.role is Role.CANDIDATE:
-        return replace(log, role="candidate")
-    return replace(log, role="leader") if state.role is Role.LEADER else log
-
-
-def _label_entry(entry: Entry) -> LogEntry:
-    label = {EntryKind.NOOP: "no-op", EntryKind.MEMBERS: "members"}.get(entry.kind)
-    return LogEntry(entry.index, entry.term, label or decode_text(entry.data))
-
-
 def _list_replica_logs(cluster: SimulatedCluster, bucket: str) -> list[ServerLog]:
-    rows = [row for row in group_logs(cluster, bucket) if row.entries or row.term]
-    if len(rows) < 2 and not any(view.role for view in cluster.views(bucket)):
-        raise ValueError(f"There is no replicated bucket {bucket!r}.")
-    if len(rows) < 2:
-        raise ValueError(f"{bucket!r} has only one replica. Draw it with stream().")
-    return rows
+    """Return the logs of the servers that have a replica, or have lost it with their disk."""
+    rows = group_logs(cluster, bucket)
+    return [row for row in rows if row.role != "no replica" or row.truncated]
 
 
 def group_logs(cluster: SimulatedCluster, bucket: str) -> tuple[ServerLog, ...]:
-    """Return each server's Raft log for a bucket, including truncated entries."""
-    simulation = cluster.simulation
-    traced = logs_at(simulation.records, group_name(bucket), servers=tuple(simulation.hosts))
-    texts = {(e.index, e.term): e.text for log in traced for e in log.entries if e.text}
-    views = {view.server: view for view in simulation.views(group_name(bucket))}
-    return tuple(_reconcile_log(log, views.get(log.name), texts) for log in traced)
+    """Return each server's Raft log. The trace supplies truncations and servers that are down."""
+    simulation, group = cluster.simulation, group_name(bucket)
+    records: list[Trace] = []
+    for record in simulation.records.history():
+        # A reset would replace the log without recording which entries were lost.
+        if record.fields.get("group", group) != group or record.kind == "reset":
+            continue
+        if record.kind == "removal":  # a later replica with this name starts a new log
+            records = [earlier for earlier in records if earlier.server != record.server]
+        records.append(record)
+    texts = {_locate(record): record.fields["text"] for record in records if record.kind == "entry"}
+
+    def add_texts(entries: Sequence[LogEntry]) -> tuple[LogEntry, ...]:
+        return tuple(replace(e, text=str(texts.get((e.index, e.term), e.text))) for e in entries)
+
+    traced = [
+        replace(log, entries=add_texts(log.entries), truncated=add_texts(log.truncated))
+        for log in logs_at(records, group, servers=tuple(simulation.hosts))
+    ]
+    committed = dict.fromkeys(max(traced, key=lambda log: log.commit).entries)
+    rows = []
+    for log in traced:
+        own = [record for record in records if record.server == log.name]
+        row = _reconcile_log(log, simulation.hosts[log.name], group, own)
+        held = dict.fromkeys([*row.entries, *(e for e in committed if e.index <= row.compacted)])
+        gone = [entry for entry in dict.fromkeys(row.truncated) if entry not in held]
+        applied = {_locate(record): None for record in own if record.kind == "effect"}
+        is_undone = bool(gone) and all((entry.index, entry.term) in applied for entry in gone)
+        rows.append(replace(row, truncated=tuple(gone), has_undone_commit=is_undone))
+    return tuple(rows)
+
+
+def _locate(record: Trace) -> tuple[int, int]:
+    return read_int(record.fields, "index"), read_int(record.fields, "term")
 
 
 def _reconcile_log(
-    log: ServerLog, view: ReplicaView | None, texts: Mapping[tuple[int, int], str]
+    traced: ServerLog, host: SimulatedHost, group: str, records: Sequence[Trace]
 ) -> ServerLog:
-    """Reconcile a log rebuilt from the trace with the running server's actual log."""
-    if view is None or not view.role:
-        return log
-    actual = {(entry.index, entry.term): None for entry in view.log}
-    first = view.log[0].index if view.log else view.last_index + 1
-    traced = {(entry.index, entry.term): entry for entry in log.entries}
-    missing = [
-        entry
-        for position, entry in traced.items()
-        if entry.index >= first and position not in actual
-    ]
-    if not missing and all(position in traced for position in actual):
-        return replace(log, commit=min(log.commit, view.last_index))
-    compacted = [entry for entry in log.entries if entry.index < first]
-    kept = [
-        traced.get(position) or LogEntry(*position, texts.get(position, "")) for position in actual
-    ]
-    truncated = {(entry.index, entry.term): None for entry in log.truncated}
-    lost = [entry for entry in missing if (entry.index, entry.term) not in truncated]
+    """Correct a log that was rebuilt from a server's `records` with the server's actual state."""
+    installed = [read_int(r.fields, "index") for r in records if r.kind == "snapshot-installed"]
+    snapshot = installed[-1] if installed else 0
+    ending = [r.kind for r in records if r.kind in ("role", "new-disk")][-1:]
+    if (raft := _find_raft(host, group)) is not None:
+        log = convert_state(raft.state, describe_entry)
+        beyond = [entry for entry in traced.entries if entry.index > log.last_index]
+        truncated = (*traced.truncated, *beyond)
+        log = replace(log, truncated=truncated, removal_label=traced.removal_label)
+    elif ending == ["new-disk"]:
+        empty = ServerLog(host.name, role="no replica", down=host.node is None, status="empty disk")
+        return replace(empty, truncated=traced.entries, removal_label="lost")
+    elif ending == ["role"] and host.node is None:
+        kept = tuple(entry for entry in traced.entries if entry.index > snapshot)
+        log = replace(traced, entries=kept, compacted=snapshot)
+    else:
+        log = ServerLog(host.name, role="no replica")
     return replace(
         log,
-        entries=(*compacted, *kept),
-        commit=min(view.commit, view.last_index),
-        truncated=(*log.truncated, *lost),
+        down=host.node is None,
+        status="" if host.state is HostState.UP else host.state.value,
+        is_from_snapshot=0 < snapshot == log.compacted,
     )
 
 
@@ -140,7 +203,7 @@ def overview(cluster: BaseCluster, bucket: str, *, title: str = "") -> Picture:
     For real servers the diagram shows only whether they are running, not their disk contents.
 
     Raises:
-        ValueError: There is no such bucket, or it has only one replica.
+        ValueError: There is no such bucket.
 
     Example:
         >>> overview(cluster, "flags")
@@ -152,8 +215,9 @@ def overview(cluster: BaseCluster, bucket: str, *, title: str = "") -> Picture:
     urls = {server.name: urlsplit(server.url) for server in cluster.servers}
     client_at = next((name for name, at in urls.items() if (at.hostname, at.port) == address), "")
     if isinstance(cluster, SimulatedCluster):
-        rows = _list_replica_logs(require_simulated(cluster, bucket, "overview"), bucket)
-    else:
-        down = {server.name: server.status != "up" for server in cluster.servers}
-        rows = [ServerLog(name, role="unknown", down=down[name]) for name in down]
+        rows = _list_replica_logs(_require_bucket(cluster, bucket, "overview"), bucket)
+        blocked = cluster.simulation.links.cut_directions
+        return cluster_overview(rows, client_at=client_at, blocked=blocked, title=title)
+    down = {server.name: server.status != "up" for server in cluster.servers}
+    rows = [ServerLog(name, role="unknown", down=down[name]) for name in down]
     return cluster_overview(rows, client_at=client_at, title=title)

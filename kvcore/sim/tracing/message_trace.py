@@ -50,7 +50,7 @@ from kvcore.sim.tracing.traced_replica import STATE_CHANGES
 from kvcore.trace import Field, Trace
 
 _MAX_DESCRIBED_ENTRIES = 32
-_HISTORY_KINDS = STATE_CHANGES | {"vote", "sync", "partition", "cut", "heal"}
+_HISTORY_KINDS = STATE_CHANGES | {"vote", "sync", "partition", "cut", "heal", "new-disk"}
 
 # Time, server, kind, peer, chunk number, data. The garbage collector does not track a tuple of
 # these types.
@@ -95,7 +95,7 @@ class TraceRecords:
             self.state_changes.append(record)
 
     def append_detail(self, record: Trace) -> None:
-        """Add a record that only `newer_than` yields; see `DetailedSink`."""
+        """Add a record that only `history` and `newer_than` yield; see `DetailedSink`."""
         if self.has_drift:
             record = replace(record, time=self._clock.now)
         self._history.append((self._count, record))
@@ -129,6 +129,10 @@ class TraceRecords:
     def without_messages(self) -> Iterator[Trace]:
         """Return all records except peer messages, which are expensive to decode."""
         return (record for record in self._records if isinstance(record, Trace))
+
+    def history(self) -> Iterator[Trace]:
+        """Return the state changes and details, which heartbeats don't evict."""
+        return (record for _, record in self._history)
 
     def newer_than(self, mark: tuple[int, int], *, beats_since: Nanos = 0) -> Iterator[Trace]:
         """Yield the records and details after `mark`: (0, 0), or an earlier value of `newest`.

@@ -5,14 +5,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import pairwise
 
-from msgspec.structs import replace
 from nats.errors import Error as NatsError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.diagrams.raft_logs import group_logs
-from kvcore.viz import Picture, ServerLog, server_logs
+from kvcore.lab.diagrams.raft_logs import logs
+from kvcore.viz import Picture
 
 BUCKET = "orders"
 _PUT_INTERVAL_SECONDS = 0.1
@@ -29,24 +28,8 @@ async def create_orders(cluster: BaseCluster) -> KeyValue:
 
 
 def draw_logs(cluster: SimulatedCluster, title: str) -> Picture:
-    """Draw the bucket's logs without compacted entries, which `group_logs` includes.
-
-    A running server that has no replica gets an empty log.
-    """
-    views = {view.server: view for view in cluster.views(BUCKET)}
-    logs = []
-    for log in group_logs(cluster, BUCKET):
-        view = views.get(log.name)
-        if view is None:
-            logs.append(ServerLog(log.name))
-        elif log.down:
-            logs.append(log)
-        else:
-            first = view.log[0].index if view.log else view.last_index + 1
-            # A view omits entry 1, the initial members, even before any compaction.
-            kept = tuple(entry for entry in log.entries if entry.index >= first or first == 2)
-            logs.append(replace(log, entries=kept, truncated=()))
-    return server_logs(logs, title=title)
+    """Draw the bucket's logs. Notebooks of release 0.1.0 call this."""
+    return logs(cluster, BUCKET, title=title)
 
 
 def describe_members(cluster: SimulatedCluster, group: str) -> str:
