@@ -5,9 +5,11 @@ import nats.js.errors
 from nats.js.kv import KeyValue
 
 from kvcore.lab.checks.feedback import print_message
+from kvcore.lab.diagrams.raft_logs import logs
 from kvcore.verify.raft_harness import RaftHarness
+from kvcore.viz import show
 from kvcourse.exercises.build3_replication.reference import Reference
-from kvcourse.exercises.build3_replication.run_schedule import format_logs
+from kvcourse.exercises.build3_replication.run_schedule import describe_unstored_logs
 
 
 class NaiveReplication(Reference):
@@ -21,8 +23,9 @@ class NaiveReplication(Reference):
 
 
 def print_trace(group: RaftHarness) -> None:
-    """Print the events since the previous call, followed by each server's log."""
-    print_message("\n".join([*group.trace, "", *format_logs(group)]))
+    """Print the events since the previous call, and draw each server's log."""
+    print_message("\n".join([*group.trace, *describe_unstored_logs(group)]))
+    show(logs(group))
     group.trace.clear()
 
 

@@ -7,20 +7,15 @@ from types import MappingProxyType
 from typing import Any, TypeAlias
 
 from kvcore.custom_code import CustomCodeError
+from kvcore.lab.checks.check_diagrams import defer_logs
 from kvcore.lab.checks.feedback import Rejected
-from kvcore.raft.entry import Entry, EntryKind
-from kvcore.raft.state import Role
 from kvcore.verify import invariants
 from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import LivelockError, NoMessageError, NotElectedError, RaftHarness
 from kvcore.verify.random_walk import random_walk
-from kvcore.viz.figure import Picture
-from kvcore.viz.servercard import RoleLabel
-from kvcore.viz.serverlogs import LogEntry, ServerLog, server_logs
 
 TRACE_LINES = 60
 PEER_PREFIXES = ("SmallRaft.", "Reference.")  # error prefixes of the reference peers
-_ROLE_LABELS: dict[Role, RoleLabel] = {Role.LEADER: "leader", Role.CANDIDATE: "candidate"}
 _HARNESS_ERRORS = InvariantViolated, NotElectedError, NoMessageError, LivelockError, CustomCodeError
 INVARIANTS = {
     invariants.ELECTION_SAFETY: "at most one leader per term",
@@ -124,7 +119,7 @@ def _run_walk(
                 setup,
                 *failure.script,
             ],
-            diagram=partial(_draw_logs, failure.group),
+            diagram=defer_logs(failure.group),
             score=score,
         )
 
@@ -143,7 +138,7 @@ def _run_schedule(
     except (Rejected, *_HARNESS_ERRORS) as error:
         rejection = _explain_error(error, group, _find_hint(error, error_hints) or fallback)
         if group is not None:
-            rejection.trace, rejection.diagram = _format_trace(group), partial(_draw_logs, group)
+            rejection.trace, rejection.diagram = _format_trace(group), defer_logs(group)
         raise rejection from None
 
 
@@ -174,20 +169,15 @@ def _explain_error(error: Exception, group: RaftHarness | None, hint: str) -> Re
     return Rejected(observed, "behavior that the interface allows", hint=hint)
 
 
-def format_logs(group: RaftHarness) -> list[str]:
-    """Return each server's stored log as index.term, and its `self.log` if that differs."""
-    lines = []
+def describe_unstored_logs(group: RaftHarness) -> Iterator[str]:
+    """Describe each `self.log` that differs from the stored log, which the diagram shows."""
     for name in group.names:
-        state, own_log = group.state(name), getattr(group.consensus(name), "log", None)
-        line = f"{name}  term {state.hard.term}, commit {state.commit}: {_format_entries(state.log.entries)}"
-        if isinstance(own_log, list) and own_log != list(state.log.entries):
-            line += f"   (your self.log: {_format_entries(own_log)})"
-        lines.append(line)
-    return lines
-
-
-def _format_entries(entries: Iterable[object]) -> str:
-    return " ".join(f"{getattr(e, 'index', '?')}.{getattr(e, 'term', '?')}" for e in entries)
+        own_log = getattr(group.consensus(name), "log", None)
+        if isinstance(own_log, list) and own_log != list(group.state(name).log.entries):
+            entries = ", ".join(
+                f"#{getattr(e, 'index', '?')} (term {getattr(e, 'term', '?')})" for e in own_log
+            )
+            yield f"self.log of {name} differs from its stored log: {entries or 'empty'}"
 
 
 def _find_hint(error: Exception, error_hints: Mapping[str, str]) -> str:
@@ -195,30 +185,4 @@ def _find_hint(error: Exception, error_hints: Mapping[str, str]) -> str:
 
 
 def _format_trace(group: RaftHarness) -> tuple[str, ...]:
-    return *group.trace[-TRACE_LINES:], *format_logs(group)
-
-
-def _draw_logs(group: RaftHarness) -> Picture:
-    logs = [
-        ServerLog(
-            name,
-            entries=_label_entries(group.state(name).log.entries),
-            commit=group[name].commit,
-            role=_ROLE_LABELS.get(group[name].role, "follower"),
-            term=group[name].term,
-            truncated=_label_entries({e.index: e for e in group.truncated[name]}.values()),
-            down=name not in group.running,
-        )
-        for name in group.names
-    ]
-    return server_logs(logs, title="The stored logs at the end of the failing run")
-
-
-def _label_entries(entries: Iterable[Entry]) -> tuple[LogEntry, ...]:
-    return tuple(LogEntry(entry.index, entry.term, _describe_entry(entry)) for entry in entries)
-
-
-def _describe_entry(entry: Entry) -> str:
-    if entry.kind is EntryKind.COMMAND:
-        return entry.data.decode(errors="replace")
-    return "no-op" if entry.kind is EntryKind.NOOP else "members"
+    return *group.trace[-TRACE_LINES:], *describe_unstored_logs(group)

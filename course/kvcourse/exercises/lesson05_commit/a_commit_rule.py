@@ -197,8 +197,7 @@ def _check_figure_8(rule: Rule, rng: Random) -> None:
         broken,
         "every later leader has all committed entries",
         hint="commits_old_term_entry",
-        trace=[*skip_setup(group.trace), "final logs (index.term):"]
-        + ["  " + format_log(group, name) for name in sorted(names)],
+        trace=skip_setup(group.trace),
         diagram=defer_logs(group),
     )
 
@@ -226,12 +225,6 @@ def skip_setup(lines: list[str]) -> list[str]:
     """Drop the trace lines before the first append."""
     starts = (position for position, line in enumerate(lines) if "appends entry" in line)
     return lines[next(starts, 0) :]
-
-
-def format_log(group: RaftHarness, name: str) -> str:
-    """Format a server's log as one line of index.term pairs."""
-    entries = group.state(name).log.entries
-    return f"{name}  " + " ".join(f"{entry.index}.{entry.term}" for entry in entries)
 
 
 def figure_8(group: RaftHarness, names: str = "abcde") -> None:
