@@ -33,12 +33,14 @@ def disk_layers(
     for column, ((name, location), count) in enumerate(zip(_LAYERS, counts, strict=True)):
         x = _LEFT + column * _STEP
         is_durable = column == len(_LAYERS) - 1
-        canvas.rect(x, _BOX_TOP, _BOX_WIDTH, _BOX_HEIGHT, "boxed" if is_durable else "ground")
-        edge = "client-edge" if is_durable else "ink-edge dashed"
+        fill = "boxed" if is_durable else "lost" if count else "ground"
+        ink = " ground" if fill == "lost" else ""
+        canvas.rect(x, _BOX_TOP, _BOX_WIDTH, _BOX_HEIGHT, fill)
+        edge = "client-edge" if is_durable else "lost-edge" if count else "line-edge dashed"
         canvas.rect(x, _BOX_TOP, _BOX_WIDTH, _BOX_HEIGHT, edge, stroke_width="2")
-        canvas.text(x + 12, _BOX_TOP + 24, name, "bold")
-        canvas.text(x + 12, _BOX_TOP + 42, location, "small follower")
-        canvas.text(x + 12, _BOX_TOP + 74, _format_entry_count(count), "big")
+        canvas.text(x + 12, _BOX_TOP + 24, name, f"bold{ink}")
+        canvas.text(x + 12, _BOX_TOP + 42, location, f"small{ink}")
+        canvas.text(x + 12, _BOX_TOP + 74, _format_entry_count(count), f"big{ink}")
     for column, call in enumerate(("write()", "fsync()")):
         start = _LEFT + column * _STEP + _BOX_WIDTH + 6
         end = start + _STEP - _BOX_WIDTH - 12
@@ -70,8 +72,10 @@ def disk_layers(
 def _draw_bracket(canvas: Canvas, y: float, fault: str, layers: int, count: int) -> None:
     """Draw a bracket under the layers that a fault erases."""
     right = _LEFT + (layers - 1) * _STEP + _BOX_WIDTH
-    canvas.path(f"M{_LEFT} {y - 6:g}V{y:g}H{right}V{y - 6:g}", "lost-edge", stroke_width="2")
-    canvas.text(_LEFT + 4, y + 16, f"× {fault} {_format_entry_count(count)}", "small bold lost")
+    color, sign = ("lost", "× ") if count else ("follower", "")
+    loss = fault if count else fault.removesuffix(" up to")
+    canvas.path(f"M{_LEFT} {y - 6:g}V{y:g}H{right}V{y - 6:g}", f"{color}-edge", stroke_width="2")
+    canvas.text(_LEFT + 4, y + 16, f"{sign}{loss} {_format_entry_count(count)}", f"bold {color}")
 
 
 def _format_entry_count(count: int) -> str:
