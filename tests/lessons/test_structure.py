@@ -72,7 +72,8 @@ def test_stub_and_check_cells_carry_their_tags_and_no_stored_output(path):
 def test_printing_cells_have_stored_output(path):
     for cell in cells(path, "code"):
         prints = re.search(r"^\s*(print|display|show_source)\(", cell.source, re.MULTILINE)
-        if prints and "nbval-ignore-output" not in tags(cell) and "exercise" not in tags(cell):
+        runs_code = re.search(r"^(?!def |async def )\w", cell.source, re.MULTILINE)
+        if prints and runs_code and not {"nbval-ignore-output", "exercise"} & set(tags(cell)):
             assert cell.outputs, f"run `make outputs`: {cell.source}"
 
 
