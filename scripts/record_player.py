@@ -19,15 +19,14 @@ from kvcore.lab.players import player
 from kvcore.sim.simulation import Simulation
 from scripts.website.split import split
 
-FRAME_MS = 120
-PARTITION_TIME = "player.playback.recording.events.find(event => event.change?.partition).at"
-ADVANCE_SCRIPT = """ms => {
-    const {clock, playback} = player;
-    player.picture.rate = 1;
-    playback.goToTime(Math.round(clock.toVirtual(clock.toScreen(playback.at) + ms)));
-    player.draw();
-    return playback.at < playback.recording.end;
+FRAME_MS = 160
+# The script sets the pace, so the player gets no animation frames.
+START_SCRIPT = """() => {
+    player.requestFrame = () => {};
+    player.jump(player.steps.findIndex((step) => step.kind === "fault"));
+    player.play();
 }"""
+ADVANCE_SCRIPT = "ms => (player.advance(ms), player.mode === 'playing')"
 
 
 def main(target: str) -> None:
@@ -39,22 +38,21 @@ def main(target: str) -> None:
             chromium = playwright.chromium.launch(
                 executable_path=shutil.which("chromium"), args=["--no-sandbox", "--disable-gpu"]
             )
-            page = chromium.new_page(viewport={"width": 744, "height": 820})
+            page = chromium.new_page(viewport={"width": 960, "height": 820})
             page.goto(f"file://{path}")
-            page.evaluate(f"player.playback.goToTime({PARTITION_TIME} - 1)")
+            page.evaluate(START_SCRIPT)
             element, frames = page.locator(".kv-player"), []
             while page.evaluate(ADVANCE_SCRIPT, FRAME_MS):
                 frames.append(Image.open(io.BytesIO(element.screenshot())).convert("RGB"))
             chromium.close()
-    size = frames[0].width, max(frame.height for frame in frames)
+    size = frames[0].size
     # A shared palette without dithering lets unchanged pixels compress away.
     samples = frames[::10]  # later terms add colors
     sheet = Image.new("RGB", (size[0], size[1] * len(samples)))
     for number, sample in enumerate(samples):
         sheet.paste(sample, (0, number * size[1]))
     palette = sheet.quantize(200)
-    cropped = (frame.crop((0, 0, *size)) for frame in frames)
-    first, *rest = (frame.quantize(palette=palette, dither=Image.Dither.NONE) for frame in cropped)
+    first, *rest = (frame.quantize(palette=palette, dither=Image.Dither.NONE) for frame in frames)
     durations = [FRAME_MS] * len(rest) + [3000]
     first.save(target, save_all=True, append_images=rest, duration=durations, loop=0, optimize=True)
 

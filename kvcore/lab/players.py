@@ -12,6 +12,7 @@ from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
+from kvcore.lab.diagrams.raft_logs import draw_group_logs
 from kvcore.lab.diagrams.servers import group_name, require_simulated
 from kvcore.lessons import write_atomically
 from kvcore.limits import SECOND_NS, Nanos
@@ -20,6 +21,7 @@ from kvcore.player.page import render_page
 from kvcore.player.recording import PlayerEvent, Recording
 from kvcore.player.replica_table import ReplicaTable
 from kvcore.player.state import build_table, state_after
+from kvcore.sim.hosts.views import META
 from kvcore.testing.failure import ScenarioFailure
 from kvcore.testing.recording import record_scenario
 from kvcore.verify.fault_run import FaultRunResult
@@ -55,8 +57,11 @@ class ClusterPlayer:
         return build_table(state, recording.shown_group).text()
 
     def _ipython_display_(self) -> None:
-        self._reader.read()
-        still = _draw_logs(self._reader.recording, self._reader.recording.end).html()
+        group = self._reader.recording.shown_group
+        bucket = "" if group == META else group.removeprefix("KV_")
+        still = draw_group_logs(
+            self._cluster, bucket, title="The logs at the end of the run"
+        ).html()
         if has_widgets():
             from kvcore.player.widget import PlayerWidget
 
@@ -89,8 +94,7 @@ class RunPlayer:
         return f"{self._summary}\n{build_table(state, recording.shown_group).text()}"
 
     def _ipython_display_(self) -> None:
-        recording = self._recording
-        still = _draw_logs(recording, recording.find_violation() or recording.end).html()
+        still = _draw_logs(self._recording).html()
         if has_widgets():
             from kvcore.player.widget import RecordedWidget
 
@@ -165,8 +169,9 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
     return recording
 
 
-def _draw_logs(recording: Recording, at: int) -> Picture:
-    """Draw the logs that the player shows at a time, in microseconds."""
+def _draw_logs(recording: Recording) -> Picture:
+    """Draw the logs at a finished run's violation, or at its end if it has none."""
+    at = next((event.at for event in recording.events if event.kind == "violation"), recording.end)
     state = state_after(
         (each.change for each in recording.events if each.at <= at), recording.state
     )
@@ -177,7 +182,9 @@ def _draw_logs(recording: Recording, at: int) -> Picture:
         for name, machine in state.get("machines", {}).items()
         if "role" in replicas.get(name, {})
     ]
-    return server_logs(rows, title=f"The servers' logs at {at / 1e6:.3f} s")
+    cuts = [*state.get("partition", {}).items(), *state.get("cuts", {}).items()]
+    blocked = {(sender, to) for sender, receivers in cuts for to in receivers}
+    return server_logs(rows, blocked=blocked, title=f"The servers' logs at {at / 1e6:.3f} s")
 
 
 def _build_row(
@@ -197,4 +204,5 @@ def _build_row(
         truncated=list_entries(replica.get("truncated", {}).items() - log),
         down=status not in ("up", "paused"),
         removal_label="lost",
+        status="" if status == "up" else status,
     )

@@ -64,6 +64,7 @@ class EventReader:
         self._commits: dict[str, PlayerEvent] = {}  # the latest, by group
         self._starts: dict[str, PlayerEvent] = {}  # the latest, by server
         self._statuses: dict[str, str] = {}  # by server
+        self._shortened: set[tuple[str, str]] = set()  # replicas that have lost entries
         policies = [host.sync_policy for host in simulation.hosts.values()]
         self._disk_suffix = " on disk" if set(policies) == {"always"} else ""
         self._in_flight: dict[tuple[str, str, Field], list[PlayerEvent]] = {}
@@ -99,6 +100,8 @@ class EventReader:
         for record in records.newer_than(self._mark, beats_since=self._since):
             self._handle_record(record)
         self._mark = records.newest
+        for event in calls:  # a paused server's socket keeps the request
+            event.is_lost &= self._statuses.get(event.receiver) != "paused"
         recording.events += calls
         # A fault at the instant when a call returns is the next line of the same program.
         recording.events.sort(key=lambda event: (event.at, event.kind not in CALL_ENDS))
@@ -138,6 +141,13 @@ class EventReader:
         reader.recording.events.insert(
             0, PlayerEvent(self.recording.begin, "before", change=before)
         )
+        operations = state_after((event.change for event in calls), before).get("operations", {})
+        cut_off = {
+            n: {"answer": "cut off by the fork"}
+            for n, op in operations.items()
+            if op.get("answer") == ""
+        }
+        reader.recording.events.append(PlayerEvent(at, "closed", change={"operations": cut_off}))
         reader._calls = self._calls.forked(reader.microseconds)
         return reader
 
@@ -291,6 +301,8 @@ class EventReader:
         first, last, term = (read_int(fields, name) for name in ("first", "last", "term"))
         replica.apply(record)
         change = {"log": {str(index): term for index in range(first, last + 1)}, "last": last}
+        if replica.role == "leader" and (group, record.server) in self._shortened:  # reused indexes
+            change["truncated"] = dict.fromkeys(map(str, range(first, last + 1)))
         event = self._add_event(record, "append", change=self._build_patch(record, change))
         if replica.role == "leader":  # a follower's entry appears when the arrow arrives
             label = self.recording.texts.get(group, {}).get(f"{first}.{term}", "")
@@ -395,6 +407,8 @@ class EventReader:
             kind = "loss" if lost else "learn"
             text = f"{name} has lost {labels}, which had not reached its disk" if lost else ""
             self._restore_role(record, group)
+            if lost:
+                self._shortened.add((group, name))
         else:
             change["truncated"] = None
             action = "discards its log" if cause == "wipe" else "installs a snapshot"
@@ -455,6 +469,7 @@ class EventReader:
         term = read_int(self._requests.get(key, message.fields), "term")
         is_stale = term < read_int(message.fields, "term")
         refusal = f"term {term} is over" if is_stale else "their logs don't match yet"
+        self._acked.setdefault((message.group, read_int(message.fields, "term")), 0)
         kind = message.rpc if message.fields.get("ok", True) else f"refused {message.rpc}"
         self._add_message(message, kind, describe_replication(message, self._disk_suffix, refusal))
 

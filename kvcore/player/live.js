@@ -54,8 +54,8 @@ class KernelConnection {
     else this.timer = setTimeout(() => this.flush(), 150);
   }
 
-  advanceTime() {
-    if (!this.isAdvancing) this.send({ do: "pass", seconds: SLICE_SECONDS });
+  advanceTime(seconds) {
+    if (!this.isAdvancing) this.send({ do: "pass", seconds });
     this.isAdvancing = true;
   }
 

@@ -5,7 +5,7 @@
 const JUMPS = { e: ["election"], c: ["commit", "early commit", "minority commit"], f: FAULTS, l: ["log"] };
 const MARKS = dictionary({ fault: ["×", "lost"], loss: ["×", "lost"], violation: ["!", "lost"], heal: ["✓", "client"], election: ["▲", "leader"] });
 const SPEEDS = [0.5, 1, 2, 4];
-const SLICE_SECONDS = 0.1; // live time step; short, so that clicks act on the visible state
+const IDLE_SLICE_MICROSECONDS = 600_000; // the longest election timeout
 const LEGEND = [
   "A server's arc is its election timer. A pre-candidate runs a pre-vote to check that it could win an election.",
   "A solid arrow is a request, and a dotted one a reply. A gray one is a heartbeat, or was sent in an earlier step. A lost message ends in ×.",
@@ -187,7 +187,7 @@ export class Player {
     const isAtEnd = this.index === this.steps.length - 1;
     const isLive = Boolean(this.live) && (this.isInPresent || this.step.start >= this.clicks.at(-1));
     if (isAtEnd && !isLive) this.goTo(0, 0);
-    this.setMode("playing", isLive && this.playback.recording.end - this.step.at <= 2e6 * SLICE_SECONDS);
+    this.setMode("playing", isLive && this.playback.recording.end - this.step.at <= IDLE_SLICE_MICROSECONDS);
     this.draw();
   }
 
@@ -214,14 +214,21 @@ export class Player {
     const [isLast, isOver] = [index === steps.length - 1, elapsed >= steps[index].duration];
     if (this.liveSince === null ? isLast && (isOver || steps[index].kind === "wait") : isOver && this.isQuiet) return this.jumpToEnd();
     this.goTo(index, elapsed);
-    if (isOver) this.live.advanceTime();
+    if (isOver) this.advanceCluster();
+  }
+
+  // Run the live cluster a little further: not far while it is busy, so that clicks act on the
+  // visible state.
+  advanceCluster() {
+    const { kind, start, at } = this.steps.at(-1);
+    this.live.advanceTime((kind === "wait" && at - start > IDLE_SLICE_MICROSECONDS ? IDLE_SLICE_MICROSECONDS : WAIT_MICROSECONDS) / 1e6);
   }
 
   stepForward() {
     if (this.index < this.steps.length - 1) this.animateStep(this.index + 1);
     else if (this.live) {
       this.setMode("waiting", true);
-      this.live.advanceTime();
+      this.advanceCluster();
     }
   }
 
@@ -248,7 +255,7 @@ export class Player {
       this.goTo(last, Infinity);
       if (firstNew >= 0) this.animateStep(firstNew);
       else if (this.isQuiet) this.jumpToEnd();
-      else this.live.advanceTime();
+      else this.advanceCluster();
     } else if (this.index > last || (isInPresent && mode === "paused")) {
       this.jumpToEnd();
     } else {

@@ -78,10 +78,6 @@ class Recording(Struct):
         counts = Counter(event.group for event in self.events if event.group not in ("", META))
         return counts.most_common(1)[0][0] if counts else META
 
-    def find_violation(self) -> int | None:
-        """Return the time at which a check failed, if one did."""
-        return next((event.at for event in self.events if event.kind == "violation"), None)
-
     def part(self, since: "RecordingOffset | None" = None) -> dict[str, Any]:
         """Serialize the recording for the frontend, either in full or from an offset."""
         offset = since or RecordingOffset()

@@ -44,7 +44,7 @@ class Scene {
     fill(this.svg, [
       ...links.map((pair) => this.renderLink(pair)),
       ...wires.map((pair) => renderLine(this.connect(pair), "wire")),
-      html`<g class="walls">${["wall", "mortar"].map((style) => this.walls.map((wall) => renderLine(wall, style)))}</g>`,
+      html`<g class="walls">${this.walls.length ? html`<title>a network partition</title>` : ""}${["wall", "mortar"].map((style) => this.walls.map((wall) => renderLine(wall, style)))}</g>`,
       html`<g class="arrows"></g>`,
       ...servers.map((name) => this.renderServer(name)),
       ...clients.map((name) => this.renderClient(name)),

@@ -51,6 +51,7 @@ function describeLosses(events) {
   const messages = events.filter((event) => event.to);
   const lost = messages.filter((event) => event.lost);
   if (!lost.length) return "";
+  if (lost[0].kind === "request") return " The request doesn't get through."; // TCP may deliver it later
   const end = messages.every(({ to }) => to === lost[0].to) ? "from" : "to";
   const which = lost.length < messages.length ? ` ${end} ${listNames([...new Set(lost.map((event) => event[end]))])}` : "";
   return lost.length > 1 ? ` The messages${which} are lost.` : ` The message${which} is lost.`;

@@ -89,10 +89,8 @@ def get_role_color(role: RoleLabel) -> str:
     return {"no replica": "follower", "pre-candidate": "candidate"}.get(role, role)
 
 
-def state_cards(
-    servers: Sequence[ServerState], *, partition: Sequence[Sequence[str]] = (), alt: str = ""
-) -> Picture:
-    """Draw a card per server, three per row. `partition` lists the servers on each side."""
+def state_cards(servers: Sequence[ServerState], *, alt: str = "") -> Picture:
+    """Draw a card per server, three per row."""
     columns = min(_PER_ROW, max(1, len(servers)))
     canvas = Canvas(2 * _LEFT + columns * (_CARD_WIDTH + _GAP) - _GAP)
     votes = any(server.voted_for is not None for server in servers)
@@ -104,11 +102,6 @@ def state_cards(
     rows = max(1, -(-len(servers) // _PER_ROW))
     height = 2 * _TOP + rows * (card_height + _GAP) - _GAP
     description = alt or " ".join(state_sentence(server) for server in servers)
-    if partition:
-        sides = " ‖ ".join(" ".join(side) for side in partition)
-        canvas.text(_LEFT, height + 8, f"partition: {sides}", "bold lost")
-        height += 22
-        description += "" if alt else f" Network partition: {sides}."
     return Picture(canvas.render(height, "servers", description), description, state_table(servers))
 
 

@@ -63,7 +63,7 @@ class Lesson:
 
 
 # Steps a recorded run backward and forward.
-_STEPS = Controls(Click(("‹ event",), "", "", ""), Click(("event ›",), "", "", ""))
+_STEPS = Controls(Click(("Back",), "", "", ""), Click(("Step",), "", "", ""))
 
 
 def _predictions(lesson: str, *names: str) -> tuple[Widget, ...]:
@@ -103,14 +103,14 @@ LESSONS = {
     "06": Lesson(
         (
             *_predictions("06", "cut", "read", "late"),
-            Controls(  # the lesson's instructions
+            Controls(
                 Click(
-                    (*["½ s ›"] * 3, "server n1", "fork here", "heal the network"),
+                    ("Step", "server n1", "fork here", "heal the network"),
                     "",
                     "n1 is up .*",
-                    hidden="‖",
+                    hidden="partition",
                 ),
-                Click(("isolate n1",), "‖", "n1 is up .*"),
+                Click(("isolate n1",), "partition", "n1 is up .*"),
             ),
         ),
         again=("player(",),
@@ -138,6 +138,7 @@ LESSONS = {
     "18": Lesson(_predictions("18", "failover", "minority", "batch")),
     "playground": Lesson(
         (
+            _STEPS,
             Rerun("Run Interact"),
             Controls(
                 Click(("Put a value",), "revision 1", "1\n", _REVISION),

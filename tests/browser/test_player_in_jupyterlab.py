@@ -26,11 +26,11 @@ def test_click_crashes_leader_and_diagram_shows_successor(lab, screenshots):
     shown.get_by_role("button", name=f"crash {first}").click()
     shown.locator(f'[data-key="server {first}"]:has-text("crashed")').wait_for()
     shown.locator('.scene [data-key^="server"]:has-text("▲ leader")').wait_for()
-    shown.get_by_role("button", name="Pause", exact=True).click()
+    shown.press("End")
     second = lab.run(LEADER).strip()
     assert second != first
     assert shown.locator(f'[data-key="server {second}"]:has-text("▲ leader")').count() == 1
-    assert f'await cluster.crash("{first}")' in shown.locator("pre").inner_text()
+    assert f'await cluster.crash("{first}")' in shown.locator("pre").text_content()
     for theme in ("light", "dark"):
         lab.theme(theme)
         shown.screenshot(path=screenshots / f"player-{theme}.png")
@@ -46,10 +46,10 @@ def test_fork_before_crash_continues_without_it(lab):
     for _ in range(2):  # a run that was forked can be forked again
         lab.run(crash + "await asyncio.sleep(1)")
         shown.locator(f'[data-key="server {first}"]:has-text("crashed")').wait_for()
-        shown.get_by_role("button", name="one event back").focus()
+        shown.get_by_role("button", name="Back").focus()
         lab.page.keyboard.press("Home")
-        shown.get_by_role("button", name="fault or loss").click()
-        shown.get_by_role("button", name="one event back").click()
+        lab.page.keyboard.press("f")
+        shown.get_by_role("button", name="Back").click()
         shown.get_by_role("button", name="fork here").click()
         shown.locator(f'[data-key="server {first}"]:has-text("crashed")').wait_for(state="detached")
         assert lab.run("await asyncio.sleep(1)\n" + LEADER).strip() == first
@@ -57,7 +57,7 @@ def test_fork_before_crash_continues_without_it(lab):
     shown.get_by_role("textbox").fill("size=10")
     lab.page.keyboard.press("Enter")
     shown.locator(".values:has-text('size = 10')").wait_for()
-    assert 'client = await cluster.connect(name="app")' in shown.locator("pre").inner_text()
+    assert 'client = await cluster.connect(name="app")' in shown.locator("pre").text_content()
     assert lab.errors() == []
 
 
@@ -66,7 +66,7 @@ from kvcore.player.events import EventReader
 from kvcore.player.state import state_after, build_table
 reader = EventReader(cluster.simulation)
 reader.read()
-before = [each.change for each in reader.recording.events if each.at <= {at}]
+before = [each.change for each in reader.recording.events[:{count}]]
 print(*(cell for row in build_table(state_after(before), "KV_b").rows for cell in row), sep="|")
 """
 
@@ -76,7 +76,7 @@ def test_time_slider_matches_python_state(lab):
     lab.run(BUCKET + "await cluster.crash(await cluster.leader('b'))\nawait asyncio.sleep(2)")
     lab.run("player(cluster)")
     shown = lab.page.locator(".kv-player")
-    shown.get_by_text("Show as a table").click()
+    shown.locator("summary").click()
     slider = shown.get_by_role("slider")
     slider.scroll_into_view_if_needed()
     box = slider.bounding_box()
@@ -85,9 +85,9 @@ def test_time_slider_matches_python_state(lab):
     lab.page.mouse.down()
     for part in (0.8, 0.35, 0.6):
         lab.page.mouse.move(box["x"] + part * box["width"], middle)
-        at = slider.get_attribute("data-at")
+        count = slider.get_attribute("data-count")
         cells = shown.locator(".twin td, .twin tbody th").all_inner_texts()
-        said = lab.run(STATE_AT.format(at=at))
+        said = lab.run(STATE_AT.format(count=count))
         assert "|".join(cells) == said.strip()
     lab.page.mouse.up()
     assert lab.errors() == []
@@ -121,10 +121,10 @@ def test_client_put_and_one_way_link_failure(lab):
     shown.locator('[data-key="link n2 n3"]').focus()
     lab.page.keyboard.press("Enter")
     shown.get_by_role("button", name="drop messages from n3 to n2").click()
-    shown.locator('[data-key="link n2 n3"]:has-text("×")').wait_for()
-    shown.get_by_role("button", name="Pause", exact=True).click()
+    shown.locator('[data-key="link n2 n3"] .cross').wait_for()
+    shown.press("End")
     assert lab.run("print((await kv.get('size')).value)") == "b'10'\n"
-    assert 'await cluster.cut("n3", "n2")' in shown.locator("pre").inner_text()
+    assert 'await cluster.cut("n3", "n2")' in shown.locator("pre").text_content()
     assert lab.errors() == []
 
 
@@ -135,10 +135,10 @@ def test_player_replays_closed_cluster(lab):
     lab.run("cluster.close()")
     shown.get_by_role("button", name="Play", exact=True).click()
     shown.locator(".notice:has-text('This cluster is closed')").wait_for()
-    shown.get_by_role("button", name="one event back").focus()
+    shown.get_by_role("button", name="Back").focus()
     lab.page.keyboard.press("Home")
-    shown.get_by_role("button", name="election").click()
-    shown.locator(".told [aria-current]:has-text('its election timer expired')").wait_for()
+    lab.page.keyboard.press("e")
+    shown.locator(".caption:has-text('becomes leader')").wait_for()
     assert lab.errors() == []
 
 
@@ -157,7 +157,7 @@ def test_player_reports_that_its_kernel_is_gone(lab, command, screenshots):
     assert shown.locator("[data-verb]").count() == 0
     shown.screenshot(path=screenshots / "player-without-kernel.png")
     lab.page.keyboard.press("Home")  # the recording still plays
-    assert shown.get_by_role("slider").get_attribute("data-at") == "0"
+    assert shown.get_by_role("slider").get_attribute("aria-valuetext").startswith("step 0 ")
 
 
 SPLIT = """
@@ -173,21 +173,34 @@ player(cluster)
 """
 
 
-def test_forked_player_of_five_servers_fits_a_laptop_screen(lab, measure_spare_height, screenshots):
+def test_forked_player_of_five_servers_fits_a_laptop_screen(laptop, screenshots):
+    lab = laptop
     lab.open(LESSON)
     lab.run(BUCKET.replace("=3", "=5") + SPLIT)
     shown = lab.page.locator(".kv-player[data-follows]")
-    shown.get_by_role("button", name="one event back").click()
+    shown.get_by_role("button", name="Back").click()
     shown.get_by_role("button", name="fork here").click()
-    shown.locator("pre:has-text('rewind')").wait_for()
+    shown.locator("summary:has-text('rewind')").wait_for()
     shown.locator('[data-key="server n2"]').click()
     for method in ("pause", "resume"):
         shown.get_by_role("button", name=f"{method} n2").click()
-        shown.locator(f"pre:has-text('{method}')").wait_for()
+        shown.locator(f"summary:has-text('{method}')").wait_for()
     shown.press("End")
-    assert shown.locator(".values button").count() == 9
-    assert measure_spare_height(shown) >= 0
+    assert shown.locator(".values span").count() == 9
+    assert shown.evaluate("each => each.offsetHeight <= each.closest('.jp-Notebook').clientHeight")
     for theme in ("light", "dark"):
         lab.theme(theme)
         shown.evaluate("player => player.scrollIntoView()")
         lab.page.screenshot(path=screenshots / f"player-of-five-{theme}.png")
+
+
+def test_put_on_a_broken_connection_is_reported(lab):
+    lab.open(LESSON)
+    outage = "await cluster.power_cut('n1')\nawait cluster.restart('n1')\n"
+    lab.run(BUCKET.replace("=3", "=1") + outage + "player(cluster)")
+    shown = lab.page.locator(".kv-player")
+    shown.locator('[data-key="client app"]').click()
+    shown.get_by_role("textbox").fill("size=10")
+    lab.page.keyboard.press("Enter")
+    shown.locator(".explained:has-text('reached no server')").wait_for()
+    assert "size" not in shown.locator(".values").inner_text()

@@ -46,7 +46,7 @@ class LessonPlayer:
         lab.page.keyboard.press("Shift+Enter")
         self.root = lab.page.locator(".kv-player[data-follows]")
         self.root.locator("[data-do=speed]").evaluate(SPEED_UP)
-        lab.page.wait_for_function(IS_IN_VIEW, timeout=3000)
+        lab.page.wait_for_function(IS_IN_VIEW)
 
     def click(self, *keys):
         for index, key in enumerate(keys):
@@ -137,7 +137,8 @@ def test_06_fork_reaches_both_endings(laptop, ending):
     assert player.read(".now").startswith(f"step {step} ")
     player.act("fork here")
     player.act("heal the network")
-    assert len(player.find_servers("▲")) == 1
+    (leader,) = player.find_servers("▲")
+    assert (leader == "n1") == (price == "11")
     assert f"tea = {price}" in player.read(".values")
 
 

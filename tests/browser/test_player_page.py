@@ -77,7 +77,10 @@ def test_page_state_matches_python_at_random_times(page, run):
     for _ in range(40):
         moment = rng.randrange(recording.end)
         shown = page.evaluate(
-            "at => { player.playback.goToTime(at); player.draw(); return player.playback.state }",
+            """at => {
+                player.playback.goTo(at, player.playback.countAt(at));
+                return player.playback.state;
+            }""",
             moment,
         )
         assert shown == state_after(each.change for each in recording.events if each.at <= moment)
@@ -126,15 +129,13 @@ def test_entries_have_the_number_and_tint_of_their_term(page, theme):
         assert fill == f"rgb{tuple(bytes.fromhex(color[1:]))}"
 
 
-def test_keys_step_from_event_to_event(page):
+def test_keys_step_and_jump(page):
     page.locator(".kv-player").focus()
-    now = page.locator(".told [aria-current]")
+    now = page.locator(".caption")
     page.keyboard.press("Home")
     page.keyboard.press("f")
     assert "crashes" in now.inner_text()
     page.keyboard.press("e")
-    while "campaigns early" in now.inner_text() or "replies to" in now.inner_text():
-        page.keyboard.press("e")
     elected = now.inner_text()
     assert "becomes leader in term" in elected
     page.keyboard.press("ArrowRight")
@@ -166,9 +167,9 @@ FIND_INJECTIONS = """async ([code, text, names, payload]) => {
         };
         try {
             const shown = new Player(root, part);
-            root.querySelector(".table").open = true;
-            for (let count = 1; count <= part.events.length; count += 29) {
-                shown.jump(count);
+            root.querySelector("details").open = true;
+            for (let index = 1; index < shown.steps.length; index += 5) {
+                shown.jump(index);
                 inspect();
             }
             shown.observer.disconnect();
@@ -198,7 +199,7 @@ def test_names_of_object_properties_are_ordinary_names(page, run, name):
             const root = document.body.appendChild(document.createElement("div"));
             const part = JSON.parse(text);
             const other = new player.constructor(root, part);
-            other.jump(part.events.findIndex((event) => event.kind === "fault"));
+            other.jump(other.steps.findIndex((step) => step.kind === "fault"));
             root.remove();
             return {text: root.textContent, leaked: Object.keys({...Object.prototype, ...Object})};
         }""",

@@ -117,7 +117,7 @@ def test_lesson_page_has_outputs_player_and_valid_links(site, page):
     page.locator("iframe").scroll_into_view_if_needed()  # it loads lazily
     shown = page.frame_locator("iframe")
     moment = shown.locator(".now").inner_text()
-    shown.get_by_role("button", name="one event back").click()
+    shown.get_by_role("button", name="Back").click()
     assert shown.locator(".now").inner_text() != moment
     links = page.locator("a").evaluate_all("all => all.map(each => each.href)")
     missing = [
@@ -141,7 +141,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     shown.locator('[data-key="server n1"]:has-text("crashed")').wait_for()
     lab.run("await cluster.restart('n1')")
 
-    cut = shown.locator(".scene .lost-edge").first
+    cut = shown.locator(".scene .wall").first
     lab.run("await cluster.partition(['n1'], ['n2', 'n3'])")
     cut.wait_for(state="attached")
     lab.run("await cluster.heal()")

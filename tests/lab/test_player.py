@@ -92,7 +92,7 @@ def test_truncated_entry_keeps_label_and_sets_no_value(run):
     assert recording.texts[GROUP][f"{index}.{term}"] == "colour=red"
     assert state["groups"][GROUP]["values"] == {"colour": "green"}
     (loss,) = [event.text for event in recording.events if event.kind == "loss"]
-    assert loss.startswith(f"{leader} truncates #{index} colour=red: never committed")
+    assert loss.startswith(f"{leader} truncates #{index} colour=red: it was never committed")
 
 
 def test_partition_lasts_until_heal_event(run):
@@ -100,7 +100,7 @@ def test_partition_lasts_until_heal_event(run):
     cut = [event.at for event, state in states(recording) if state.get("partition")]
     begin, end = (
         next(event.at for event in recording.events if event.text.startswith(words))
-        for words in ("Network partition", "The network is healed")
+        for words in ("A partition", "The network is healed")
     )
     assert (min(cut), max(cut)) == (begin, max(at for at in cut if at <= end))
     lost = [event for event in recording.events if event.is_lost and event.group == GROUP]
@@ -128,7 +128,7 @@ def test_a_request_that_the_network_loses_is_shown():
     with Simulation(3, seed=7) as simulation:
         simulation.run(lost(simulation))
         events = EventReader(simulation).read()["events"]
-    (request,) = [each for each in events if each.get("label") == "colour=red"]
+    (request,) = [each for each in events if "colour=red" in each.get("text", "")]
     assert request["lost"]
 
 
@@ -145,7 +145,7 @@ def test_leader_confirms_leadership_before_read():
         events = EventReader(simulation).read()["events"]
     events = [each for each in events if each.get("group") == GROUP]
     asked = [each for each in events if each.get("label") == "still leader?"]
-    said = [each for each in events if "you are still the leader" in each.get("text", "")]
+    said = [each for each in events if "confirms that" in each.get("text", "")]
     assert len(asked) == len(said) == 2
     assert {each["from"] for each in said} == {each["to"] for each in asked}
 
@@ -279,7 +279,7 @@ def test_power_cut_loses_unsynced_entries():
     state = state_after(event.change for event in reader.recording.events)
     assert state["groups"][GROUP]["replicas"][name]["last"] == view.last_index < 12
     (loss,) = [event.text for event in reader.recording.events if event.kind == "loss"]
-    assert loss.startswith(f"{name} restarts without #")
+    assert loss.startswith(f"{name} has lost the end of its log (#")
 
 
 def test_rejected_vote_gives_reason():
@@ -300,10 +300,7 @@ def test_rejected_vote_gives_reason():
         late, other = simulation.run(behind(simulation))
         events = EventReader(simulation).read()["events"]
     refused = [each["text"] for each in events if each.get("from") == other and "label" in each]
-    assert any(
-        f"{other} replies to {late}: no, because the log of {late} lacks" in text
-        for text in refused
-    )
+    assert any(f"{other} refuses to vote for {late}: its log is newer" in text for text in refused)
 
 
 def test_repeated_pre_votes_are_described_once(run):
@@ -421,9 +418,12 @@ def test_fault_run_opens_at_violating_reply(monkeypatch, tmp_path):
     outcome = fault_run(seed=0)
     opened = player(outcome)
     recording = opened._recording
-    last = next(event for event in recording.events if event.at == recording.shown)
+    last = next(event for event in recording.events if event.until == recording.shown)
     convicting = outcome.violations[-1].operations[-1]
-    assert last.text.startswith(f"{convicting.client} receives the reply: stored as revision")
+    assert f"replies to {convicting.client}: stored as revision" in last.text
+    (violation,) = [event for event in recording.events if event.kind == "violation"]
+    assert violation.at == recording.shown
+    assert outcome.violations[-1].text in violation.text
     assert {event.text for event in recording.events if event.kind == "fault"} >= {
         "n1 loses power; what it had not synced may be lost"
     }
@@ -452,9 +452,9 @@ def test_reports_commit_without_quorum():
         leader = simulation.run(main())
         reader = EventReader(simulation)
         reader.read()
-    words = [each.text for each in reader.recording.events if each.kind == "commit"]
-    assert any("colour=blue is committed" in each for each in words)
-    assert words[-1].endswith(f"colour=red is committed, though only {leader} has it")
+    words = [each.text for each in reader.recording.events if each.kind.endswith("commit")]
+    assert any("commits #3 colour=blue" in each for each in words)
+    assert words[-1].endswith(f"colour=red, though only {leader} has it")
 
 
 def test_shows_watcher_notifications_for_puts_and_deletes():
@@ -476,7 +476,7 @@ def test_shows_watcher_notifications_for_puts_and_deletes():
     assert told[0].text.endswith("notifies watcher screen: colour=blue, revision 1")
 
 
-def test_rejected_vote_names_missing_entry():
+def test_rejected_vote_follows_its_request():
     async def main():
         kv = await bucket(simulation, name="app")
         leader = simulation.leader(GROUP)
@@ -496,13 +496,13 @@ def test_rejected_vote_names_missing_entry():
         reader = EventReader(simulation)
         reader.read()
     refused = next(each for each in reader.recording.events if each.kind == VOTE_REJECTED)
-    assert refused.text == f"{other} replies to {late}: no, because the log of {late} lacks #3"
-    asked = f"{late} asks {other} for a pre-vote for term 3"
+    assert refused.text == f"{other} refuses to vote for {late}: its log is newer than {late}'s"
+    asked = f"{late} asks {other}: would you vote for me?"
     assert asked in [each.text for each in reader.recording.events if each.at < refused.at][-3:]
     until = [each.change for each in reader.recording.events if each.at <= refused.at]
     state = state_after(until)
     replica = state["groups"][GROUP]["replicas"][late]
-    assert replica["refusals"] == {other: f"the log of {late} lacks #3"}
+    assert replica["refusals"] == {other: f"its log is newer than {late}'s"}
 
 
 def describe_failover(fail, revive):
@@ -529,9 +529,9 @@ def test_election_after_a_crash_names_the_closed_connection():
 
 def test_election_after_a_pause_names_the_timer_and_late_requests_are_out_of_date():
     text = describe_failover(Simulation.pause, Simulation.resume)
-    assert "its election timer expired" in text
+    assert "'s timer expires" in text
     assert "campaigns early" not in text
-    assert "no, because the request is out of date: a leader was already elected in term 3" in text
+    assert "term 3 has already had its election" in text
 
 
 def read_final_state(simulation):
@@ -597,3 +597,22 @@ def test_clients_get_new_inboxes_after_rewind():
             again.run(bucket(again))
             old, new = (sim.requests()[0].reply_to.split(".")[1] for sim in (simulation, again))
     assert old != new
+
+
+def test_request_to_a_paused_server_appears_once_and_before_the_server_resumes():
+    async def main():
+        kv = await (await simulation.connect()).jetstream().create_key_value(bucket="b")
+        simulation.pause("n1")
+        with pytest.raises(NatsTimeoutError):
+            await kv.put("tea", b"11")
+
+    with Simulation(1) as simulation:
+        simulation.run(main())
+        reader = EventReader(simulation)
+        request, timeout = reader.read()["events"][-2:]
+        assert (request["label"], request.get("lost"), timeout["kind"]) == ("put", None, "gave up")
+        simulation.resume("n1")
+        simulation.run(asyncio.sleep(1))
+        reader.read()
+    kinds = [event.kind for event in reader.recording.events]
+    assert (kinds.count("request"), kinds.count("answer")) == (1, 1)

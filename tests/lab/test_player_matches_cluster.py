@@ -77,7 +77,7 @@ def assert_calls_match(run):
                 assert call["outcome"] == ("ok" if "tombstone" in call["answer"] else row.outcome)
                 assert not row.revision or call["answer"].endswith(f"revision {row.revision}")
     sent = [event for event in run.recording.events if event.kind == "request"]
-    assert len(finished) == len(sent) - 1  # all but the creation of the bucket
+    assert len(finished) == len(sent)
     assert {call for call, row in actual.items() if row.outcome == "ok"} <= set(finished.values())
 
 

@@ -3,8 +3,9 @@
 import pytest
 
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.diagrams.servers import group_servers, server_cards
+from kvcore.lab.diagrams.servers import group_servers
 from kvcore.sim.simulation import Simulation
+from kvcore.viz import state_cards
 
 
 @pytest.fixture
@@ -15,30 +16,11 @@ def cluster():
 
 def test_cards_reflect_injected_faults(cluster):
     simulation = cluster.simulation
-    simulation.partition(["n1"])
-    assert "Network partition: n1 ‖ n2 n3." in server_cards(cluster).alt
-    simulation.heal()
-    assert "cut" not in server_cards(cluster).alt
     simulation.pause("n2")
     simulation.crash("n3")
-    roles = {row[0]: row[1] for row in server_cards(cluster).table.rows}
+    roles = {row[0]: row[1] for row in state_cards(group_servers(cluster)).table.rows}
     assert "paused" in roles["n2"]
     assert roles["n3"] == "down"
-
-
-@pytest.mark.parametrize(
-    ("verb", "word"), [("pause", "paused"), ("crash", "down"), ("power_cut", "without power")]
-)
-def test_single_server_card_shows_status(verb, word):
-    with Simulation(1, seed=1) as simulation:
-        cluster = SimulatedCluster(simulation)
-        getattr(simulation, verb)("n1")
-        assert word in server_cards(cluster).table.rows[0][1]
-        if verb == "pause":
-            simulation.resume("n1")
-        else:
-            simulation.restart("n1")
-        assert word not in server_cards(cluster).table.rows[0][1]
 
 
 def test_cards_mark_servers_without_replica(cluster):

@@ -1,4 +1,4 @@
-"""Draw a status card for each server of a simulated cluster."""
+"""Check the arguments of a diagram, and read the state of a simulated cluster's servers."""
 
 from msgspec.structs import replace
 
@@ -7,11 +7,8 @@ from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.node.node import Node
 from kvcore.sim.errors import NotSupportedError
 from kvcore.sim.hosts.host import HostState
-from kvcore.viz.figure import Picture
-from kvcore.viz.replay import servers_at, sides_of
-from kvcore.viz.servercard import RoleLabel, ServerState, state_cards
-
-_last_seen: dict[str, ServerState] = {}  # shown while a server is down
+from kvcore.viz.replay import servers_at
+from kvcore.viz.servercard import RoleLabel, ServerState
 
 
 def require_cluster(cluster: object, function: str) -> None:
@@ -34,23 +31,11 @@ def require_simulated(cluster: BaseCluster, bucket: str, function: str) -> Simul
     return cluster
 
 
-def server_cards(cluster: SimulatedCluster, bucket: str = "") -> Picture:
-    """Draw a card for each server's replica of a bucket (by default, of the meta group).
-
-    A server that is down shows its last known state.
-    """
-    return state_cards(group_servers(cluster, bucket), partition=_find_partition(cluster))
-
-
 def group_servers(cluster: SimulatedCluster, bucket: str = "") -> tuple[ServerState, ...]:
     """Return the state of each server's replica of a bucket."""
     simulation = cluster.simulation
     group = group_name(bucket)
     names = tuple(simulation.hosts)
-    if len(names) == 1:
-        return tuple(
-            _build_standalone_card(f"{simulation.seed}/{name}", name, cluster) for name in names
-        )
     records = simulation.records.without_messages()
     traced = servers_at(records, group, at=simulation.now, servers=names)
     cards = []
@@ -72,33 +57,9 @@ def group_servers(cluster: SimulatedCluster, bucket: str = "") -> tuple[ServerSt
     return tuple(cards)
 
 
-def _find_partition(cluster: SimulatedCluster) -> tuple[tuple[str, ...], ...]:
-    """Return the sides of the current network partition, or () if there is none."""
-    sides: tuple[tuple[str, ...], ...] = ()
-    for record in cluster.simulation.records.without_messages():
-        if record.kind in ("partition", "heal"):
-            sides = sides_of(record)
-    return sides
-
-
 def group_name(bucket: str) -> str:
     """Return the name of a bucket's Raft group, or of the meta group if `bucket` is empty."""
     return f"KV_{bucket}" if bucket else "_meta_"
-
-
-def _build_standalone_card(cache_key: str, name: str, cluster: SimulatedCluster) -> ServerState:
-    host = cluster.simulation.hosts[name]
-    node, status_label = host.node, _label_status(host.state)
-    if isinstance(node, Node):
-        end, committed = node.log_end, node.committed
-        role: RoleLabel = "leader" if node.is_leading else "candidate"
-        card = ServerState(name, role, node.term, end, committed, "file", end - committed)
-        _last_seen[cache_key] = card
-        return replace(card, status=status_label)
-    last = _last_seen.get(cache_key, ServerState(name))
-    return ServerState(
-        name, "follower", last.term, last.log_end, last.commit, down=True, status=status_label
-    )
 
 
 def _label_status(state: HostState) -> str:

@@ -99,6 +99,7 @@ class ClientTraffic:
     def observe(self, client: ClientEnd, out: Channel, into: Channel) -> None:
         """Record both directions of a new simulated connection."""
         out.observer = partial(self.store, client, True)  # noqa: FBT003 - by position
+        out.reports_held = True  # a request to a paused server may never arrive
         into.observer = partial(self.store, client, False)  # noqa: FBT003
 
     def store(

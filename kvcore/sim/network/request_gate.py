@@ -49,6 +49,7 @@ class RequestGate:
         self._channel: Channel = get_transport(client).out
         self._arrival = asyncio.Event()
         self._channel.on_held = self._arrival.set
+        self._channel.reports_held = False  # record requests in the order of their release
         self._channel.hold(held=True)
 
     def __enter__(self) -> Self:

@@ -92,6 +92,7 @@ class Channel:
         self.on_held: Callable[[], None] = lambda: None  # called if a chunk must wait
         self.tap: Tap = _no_tap
         self.observer: Tap = _no_tap
+        self.reports_held = False  # the observer sees a held chunk like a blocked one
 
     def send(self, data: bytes | None) -> None:
         """Send data, or signal end of stream if `data` is None."""
@@ -112,6 +113,8 @@ class Channel:
         self._schedule_delivery()
         if self.held:
             self.on_held()
+            if self.reports_held and data:
+                self.observer(sent, None, data)
 
     @property
     def head(self) -> bytes | None:
