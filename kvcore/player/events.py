@@ -19,6 +19,7 @@ from kvcore.player.message_text import (
     MessageText,
     describe_read_check,
     describe_replication,
+    describe_sides,
     describe_vote,
     explain_refusal,
     format_range,
@@ -34,6 +35,7 @@ from kvcore.viz.replay import sides_of
 _MICROSECOND_NS = 1000
 _REJECTED = "✗ "  # prefix of a committed entry whose write was rejected
 VOTE_REJECTED = "refused VoteReply"
+_RETRY = "A retry gets through. "
 _WRITE = re.compile(r"\$KV\.(?P<bucket>[^.]+)\.")
 _READ = re.compile(r"\$JS\.API\.(STREAM\.MSG|DIRECT)\.GET\.KV_(?P<bucket>[^.]+)")
 _STATUS_TEXTS = {  # singular and plural
@@ -65,6 +67,9 @@ class EventReader:
         self._starts: dict[str, PlayerEvent] = {}  # the latest, by server
         self._statuses: dict[str, str] = {}  # by server
         self._shortened: set[tuple[str, str]] = set()  # replicas that have lost entries
+        self._appends: dict[tuple[str, str], TracedMessage] = {}  # the latest, by group, receiver
+        self._is_partitioned = False
+        self._described: set[tuple[str, str]] = set()  # see `_omit_repetition`
         policies = [host.sync_policy for host in simulation.hosts.values()]
         self._disk_suffix = " on disk" if set(policies) == {"always"} else ""
         self._in_flight: dict[tuple[str, str, Field], list[PlayerEvent]] = {}
@@ -159,7 +164,16 @@ class EventReader:
         group = str(record.fields.get("group") or "")
         event = PlayerEvent(self.microseconds(record.time), kind, text, group, **options)
         self.recording.events.append(event)
+        if kind in ("fault", "heal", "start", "candidate", "election"):
+            self._described.clear()
         return event
+
+    def _omit_repetition(self, event: PlayerEvent) -> None:
+        """Describe a hopeless campaign once, until a fault or an election changes its prospects."""
+        key = event.group, event.text.removeprefix(_RETRY)
+        if key in self._described:
+            event.text = ""
+        self._described.add(key)
 
     def _handle_record(self, record: Trace) -> None:
         match record.kind:
@@ -208,16 +222,21 @@ class EventReader:
     def _on_network_change(self, record: Trace) -> None:
         fields = record.fields
         if record.kind == "heal":
+            self._is_partitioned = False
             change: StatePatch = {"partition": None, "cuts": None}
             self._add_event(record, "heal", "The network is healed", change=change)
             return
         if record.kind == "cut":
             sender, to = str(fields["sender"]), str(fields["to"])
             text = f"Messages from {sender} to {to} are now dropped"
-            self._add_event(record, "fault", text, change={"cuts": {sender: {to: True}}})
+            shared = "Messages ", f"from {sender} to {to}", " are now dropped"
+            change = {"cuts": {sender: {to: True}}}
+            self._add_event(record, "fault", text, change=change, shared=shared)
             return
         sides = sides_of(record)
-        text = "A partition splits the network: " + " ‖ ".join(", ".join(side) for side in sides)
+        subject = "The partition now" if self._is_partitioned else "A partition"
+        text = f"{subject} separates {describe_sides(sides)}"
+        self._is_partitioned = True
         pairs: dict[str, Any] = {
             name: {other: True for others in sides if others is not side for other in others}
             for side in sides
@@ -273,8 +292,9 @@ class EventReader:
             text = f"{name} campaigns early: its connection to the leader, {leader}, has closed"
             self._add_event(record, "campaign", text)
         elif times and times[-2] < times[-1] <= self.microseconds(record.time):
-            self._add_event(record, "timeout", f"{name}'s timer expires")
-        # Otherwise the bucket is new, or the leader has handed over.
+            self._omit_repetition(self._add_event(record, "timeout", f"{name}'s timer expires"))
+        elif self._get_replica(group, name).last <= 1:  # otherwise the leader has handed over
+            self._add_event(record, "campaign", f"{name} campaigns at once: the bucket is new")
 
     def _on_role_change(self, record: Trace, replica: TracedReplica) -> None:
         name, group, before = record.server, str(record.fields["group"]), replica.term
@@ -330,11 +350,17 @@ class EventReader:
         replica.apply(record)
         change = self._build_patch(record, {"commit": index})
         if (index, label) == (1, "members"):  # every log begins with it
-            self._add_event(record, "learn", change=change)
+            shared = "", record.server, " create their replicas of the bucket"
+            text = f"{record.server} creates its replica of the bucket"
+            self._add_event(record, "replica", text, change=change, shared=shared)
         elif self._buckets[group].effects.get(index, {}).get("term") == term:
             fact = f"that #{index} is committed"
             text, shared = f"{record.server} learns {fact}", ("", record.server, f" learn {fact}")
-            self._add_event(record, "learn", text, change=change, shared=shared)
+            event = self._add_event(record, "learn", text, change=change, shared=shared)
+            source = self._appends.get((group, record.server))
+            if source and source.arrived == record.time:
+                event.sender, event.receiver = source.sender, source.receiver
+                event.label, event.until = f"#{index} committed", event.at
         else:
             kind, reason = self._explain_commit(group, index, term, replica.term)
             text = f"{record.server} commits #{index} {label}".rstrip() + reason
@@ -441,7 +467,7 @@ class EventReader:
                 # Hide a partitioned server's endless retries.
                 self._repeated[id(event)], event.text = event.text, ""
         elif message.rpc == "VoteReply":
-            self._on_vote_reply(message)
+            self._omit_repetition(self._add_vote_reply(message))
         elif not message.is_empty:
             self._on_replication(message)
         elif message.confirms_read and self._calls.is_reading(message.sent):
@@ -473,7 +499,7 @@ class EventReader:
         kind = message.rpc if message.fields.get("ok", True) else f"refused {message.rpc}"
         self._add_message(message, kind, describe_replication(message, self._disk_suffix, refusal))
 
-    def _on_vote_reply(self, message: TracedMessage) -> None:
+    def _add_vote_reply(self, message: TracedMessage) -> PlayerEvent:
         group, voter, candidate = message.group, message.sender, message.receiver
         if message.fields["ok"]:
             event = self._add_message(message, message.rpc, describe_vote(message, ""))
@@ -482,13 +508,14 @@ class EventReader:
                 event.text = ""  # the pre-vote is already decided
             elif role == "leader":
                 event.text, event.shared = f"{event.text}, which has already won", ()
-            return
+            return event
         request = self._requests.get((group, candidate, voter, "RequestVote"))
         replica = self._get_replica(group, voter)
         reason = explain_refusal(replica, candidate, request) if request else ""
         event = self._add_message(message, VOTE_REJECTED, describe_vote(message, reason))
         refusals = {candidate: {"refusals": {voter: reason or "no"}}}
         event.change = {"groups": {group: {"replicas": refusals}}}
+        return event
 
     def _on_forward(self, message: TracedMessage) -> None:
         """Add an event for a request forwarded to the leader, or for its reply."""
@@ -496,7 +523,8 @@ class EventReader:
             return
         subject, sender, to = str(message.fields["subject"]), message.sender, message.receiver
         if subject in self._calls.clients:
-            words = MessageText("reply", f"{sender} sends the result to {to}")
+            client = self._calls.clients[subject]
+            words = MessageText("reply", f"{sender} sends {client}'s result to {to}")
             self._add_message(message, "forwarded answer", words)
         elif match := _WRITE.match(subject) or _READ.match(subject):
             group, label = f"KV_{match['bucket']}", "write" if match.re is _WRITE else "read"
@@ -518,12 +546,17 @@ class EventReader:
         for event in self._in_flight.pop(chunk, []):
             event.until, event.is_lost = self.microseconds(record.time), is_lost
             text = self._repeated.pop(id(event), "")
-            if not is_lost and self._statuses.get(event.receiver) != "paused":
-                event.text = event.text or text  # this retry gets a reply, so show it
+            if text and not is_lost and self._statuses.get(event.receiver) != "paused":
+                event.text = _RETRY + text  # it gets a reply, so show it
+                event.shared = _RETRY + event.shared[0], *event.shared[1:]
+            if event.kind == "RequestVote" and not is_lost:
+                self._omit_repetition(event)
             self._earliest = min(self._earliest, event.at)
         for message in messages:
             if not is_lost and message.fields.get("ok"):
                 self._count_reply(record, message)
+            elif not is_lost and message.rpc == "AppendEntries":
+                self._appends[message.group, message.receiver] = message
 
     def _count_reply(self, arrival: Trace, message: TracedMessage) -> None:
         """Count a vote or an ack that has reached its receiver."""

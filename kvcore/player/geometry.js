@@ -25,7 +25,8 @@ function connect(a, b) {
 function layOut(count) {
   const width = Math.max(496, 72 * count);
   const depth = count < 3 ? 0 : count < 5 ? 124 : 46 * count;
-  const height = SERVERS_TOP + depth + SERVER.height / 2 + 4;
+  const bottom = SERVERS_TOP + depth + (count > 2 && count % 2 === 0 ? 90 : 0); // an even ring has no free corners
+  const height = bottom + SERVER.height / 2 + 4;
   const angles = Array.from({ length: count }, (_, index) => ((index - 0.5) / count) * 2 * Math.PI);
   const spread = (values) => {
     const [low, high] = [Math.min(...values), Math.max(...values)];
@@ -34,9 +35,9 @@ function layOut(count) {
   const [xs, ys] = [spread(angles.map(Math.sin)), spread(angles.map((angle) => -Math.cos(angle)))];
   const margin = CLIENT.width / 2 + 2;
   const servers = xs.map((x, index) => ({ ...SERVER, x: margin + x * (width - 2 * margin), y: SERVERS_TOP + ys[index] * depth }));
-  const slots = [26, SERVERS_TOP + depth]
+  const slots = [26, bottom]
     .flatMap((y) => [margin, width - margin, width / 2].map((x) => ({ ...CLIENT, x, y })))
-    .filter((slot) => count !== 2 && count !== 4 ? !servers.some((server) => overlaps(slot, server)) : slot.y < SERVERS_TOP);
+    .filter((slot) => count !== 2 ? !servers.some((server) => overlaps(slot, server)) : slot.y < SERVERS_TOP);
   return { width, height, servers, slots, hub: { x: width / 2, y: SERVERS_TOP + depth / 2 } };
 }
 

@@ -79,71 +79,91 @@ class KernelConnection {
     if (isForked && !failed) player.jumpToEnd(); // the replayed run numbers its events differently
   }
 
-  // Return the elements of the row of actions.
+  // Return the elements of the row of actions. An action applies to the cluster's present, so it is
+  // disabled while the picture shows the past.
   renderActions(player) {
-    if (!player.isInPresent) {
-      return [
-        html`<span>This is a replay. To change what happens,</span>`,
-        html`<button data-do="fork" title="Discard what follows, and continue from this moment">fork here</button>`,
-        html`<span>or</span>`,
-        html`<button data-do="end">go to the end</button>`,
-      ];
-    }
-    const { partition, cuts } = player.playback.state;
-    return [...this.renderSelectionActions(player), ...(partition || cuts ? [renderAction("heal the network", ["heal"])] : [])];
-  }
-
-  renderSelectionActions({ scene, playback }) {
-    const [kind, ...names] = scene.chosen.split(" ");
-    if (kind.startsWith("server")) {
-      const who = names.join(" ");
-      const isPossible = (verb) => names.every((name) => ACTIONS_BY_STATUS[playback.status(name)]?.includes(verb));
-      const verbs = (ACTIONS_BY_STATUS[playback.status(names[0])] ?? []).filter(isPossible);
-      const hasPeers = names.length < playback.recording.servers.length;
-      const leads = scene.replicas[who]?.role === "leader" && playback.status(who) === "up";
-      return [
-        ...verbs.map((verb) => renderAction(`${verb.replace("_", " ")} ${who}`, ...names.map((name) => [verb, name]))),
-        hasPeers && renderAction(`isolate ${who}`, ["partition", names]),
-        hasPeers && leads && renderAction("step down", ["step_down", bucketOf(scene)]),
-      ].filter(Boolean);
-    }
-    if (kind === "link") {
-      const cuts = [names, names.toReversed()].map((pair) => ["cut", ...pair]);
-      return [renderAction("cut both ways", ...cuts), ...cuts.map((cut) => renderAction(`drop messages from ${cut[1]} to ${cut[2]}`, cut))];
-    }
-    if (kind === "client") {
-      return [html`<input name="call" aria-label="key, or key=value" placeholder="key=value">`, html`<button data-do="call">put or get</button>`];
-    }
-    return [html`<span>Click a server, a link or a client to act on it. Shift+click selects several servers.</span>`];
+    const { isInPresent, scene, playback } = player;
+    const disabled = isInPresent ? "" : "disabled";
+    const actions = listActions(scene, playback);
+    const isClient = scene.chosen.startsWith("client ");
+    const hint = !actions.length && !isClient && isInPresent;
+    if (playback.state.partition || playback.state.cuts) actions.push(["heal the network", ["heal"]]);
+    return [
+      isClient && html`<input name="call" aria-label="key, or key=value" placeholder="key=value">`,
+      isClient && html`<button data-do="call" ${disabled}>put or get</button>`,
+      ...actions.map(([label, ...calls]) => html`<button data-verb="${JSON.stringify(calls)}" ${disabled}>${label}</button>`),
+      hint && html`<span>Click a server, a link or a client to act on it. Shift+click selects several servers.</span>`,
+      !isInPresent && html`<span class="past">To act, <button data-do="fork" title="Discard what follows, and continue from this moment">fork here</button>
+        or <button data-do="end">skip ahead</button></span>`,
+    ].filter(Boolean);
   }
 
   // "a=1" puts, "a" gets.
   call(player) {
     const [key, ...value] = player.part("[name=call]").value.split("=");
     const client = player.scene.chosen.slice("client ".length);
-    if (key) this.send({ do: value.length ? "put" : "get", client, bucket: bucketOf(player.scene), key, value: value.join("=") });
+    player.explain("");
+    if (!player.isInPresent) player.explain("The cluster is ahead of this picture. Wait for the playback, fork here, or skip ahead.");
+    else if (key.trim()) this.send({ do: value.length ? "put" : "get", client, bucket: bucketOf(player.scene), key: key.trim(), value: value.join("=").trim() });
     else player.explain("Type a key to get it, or key=value to put it.");
   }
 }
 
-const bucketOf = (scene) => scene.group.replace(/^KV_/, "");
-
-// Return a button that calls cluster methods, each given as [name, ...arguments].
-function renderAction(label, ...calls) {
-  const commands = calls.map(([verb, ...rest]) => ({ do: "call", verb, arguments: rest }));
-  return html`<button data-verb="${JSON.stringify(commands)}">${label}</button>`;
+// Return the selection's actions as [label, ...calls]. A call is [cluster method, ...arguments].
+function listActions(scene, playback) {
+  const [kind, ...names] = scene.chosen.split(" ");
+  if (kind === "link") {
+    const cuts = [names, names.toReversed()].map((pair) => ["cut", ...pair]);
+    return [["cut both ways", ...cuts], ...cuts.map((cut) => [`drop ${cut[1]} → ${cut[2]}`, cut])];
+  }
+  if (!kind.startsWith("server")) return [];
+  const who = names.join(" ");
+  const isPossible = (verb) => names.every((name) => ACTIONS_BY_STATUS[playback.status(name)]?.includes(verb));
+  const verbs = (ACTIONS_BY_STATUS[playback.status(names[0])] ?? []).filter(isPossible);
+  const hasPeers = names.length < playback.recording.servers.length;
+  const leads = scene.replicas[who]?.role === "leader" && playback.status(who) === "up";
+  return [
+    ...verbs.map((verb) => [`${verb.replace("_", " ")} ${who}`, ...names.map((name) => [verb, name])]),
+    hasPeers && [`isolate ${who}`, ["partition", names, ...listOtherSides(playback.state.partition ?? {}, names)]],
+    hasPeers && leads && ["step down", ["step_down", bucketOf(scene)]],
+  ].filter(Boolean);
 }
 
-// Shift+Enter scrolls to the next cell before the player exists. Once the notebook has settled,
-// bring the player into view together with that cell, which says what to do.
-function revealAfterRun(root) {
-  setTimeout(() => {
-    const next = root.closest(".jp-Cell")?.nextElementSibling;
-    const isNearby = Math.abs(root.getBoundingClientRect().top) < 1.5 * innerHeight; // or the user has moved on
-    if (!isNearby || !next?.matches(".jp-mod-active")) return;
-    root.style.scrollMargin = `8px 0 ${Math.min(next.offsetHeight, 120) + 16}px`;
+// A new partition replaces the current one, so isolating servers has to repeat the other sides.
+function listOtherSides(partition, isolated) {
+  const others = Object.keys(partition).filter((name) => !isolated.includes(name));
+  const sides = others.map((name) => others.filter((other) => !partition[name][other]));
+  return sides.filter((side, index) => side[0] === others[index]);
+}
+
+// Shift+Enter scrolls to the next cell before the player exists. Bring the player into view together
+// with that cell, which says what to do.
+function reveal(root) {
+  const next = root.closest(".jp-Cell")?.nextElementSibling;
+  const isNearby = Math.abs(root.getBoundingClientRect().top) < 1.5 * innerHeight; // or the user has moved on
+  if (!isNearby || !next?.matches(".jp-mod-active")) return;
+  for (const below of [Math.min(next.offsetHeight, 120) + 16, 0]) { // if both don't fit, the player wins
+    root.style.scrollMargin = `8px 0 ${below}px`;
     root.scrollIntoView({ block: "nearest" });
-  }, SETTLE_MS);
+  }
+}
+
+// Other outputs may still be rendering, so reveal the player after each resize, until the user acts.
+function revealWhenSettled(root) {
+  let [timer, cells] = [0, null];
+  const observer = new ResizeObserver(() => {
+    clearTimeout(timer);
+    timer = setTimeout(() => {
+      if (!cells && (cells = root.closest(".jp-Cell")?.parentElement)) observer.observe(cells);
+      reveal(root);
+    }, SETTLE_MS);
+  });
+  const stop = () => {
+    clearTimeout(timer);
+    observer.disconnect();
+  };
+  observer.observe(root);
+  for (const input of ["keydown", "pointerdown", "wheel"]) addEventListener(input, stop, { once: true, capture: true });
 }
 
 // The anywidget entry point.
@@ -151,7 +171,7 @@ export default {
   render({ model, el }) {
     const root = document.createElement("div");
     el.append(root);
-    revealAfterRun(root);
+    revealWhenSettled(root);
     const part = model.get("part");
     if (part.isOver) {
       new Player(root, part);

@@ -2,7 +2,7 @@
 
 const ENTRY_NOTES = dictionary({ "no-op": " (each leader begins its term with one)", members: " (the list of the bucket's servers)" });
 const TERM_TINTS_COUNT = 6; // as in palette.py
-const [LOGS_TOP, LOGS_LEFT, ROW_HEIGHT, ENTRY_HEIGHT, ENTRY_GAP, ELLIPSIS_WIDTH] = [22, 38, 52, 36, 7, 16];
+const [LOGS_TOP, LOGS_LEFT, ROW_HEIGHT, ENTRY_HEIGHT, ENTRY_GAP, ELLIPSIS_WIDTH] = [22, 38, 56, 36, 7, 16];
 
 const termTint = (term) => (term > 0 ? `term${((term - 1) % TERM_TINTS_COUNT) + 1}` : "boxed");
 
@@ -28,7 +28,7 @@ class LogView {
     ]);
   }
 
-  // Choose the indexes that fit: the newest, the first conflict, each log's end, then the rest.
+  // Choose the indexes that fit: the first conflict, each log's end and what follows it, then the newest.
   placeColumns(replicas, width) {
     const termsAt = (index, part = "log") => [...new Set(replicas.map((replica) => replica[part]?.[index]).filter(Boolean))];
     const known = replicas.flatMap((replica) => [...Object.keys(replica.log ?? {}), ...Object.keys(replica.truncated ?? {})]);
@@ -38,8 +38,9 @@ class LogView {
       measureText(`#${index} term ${term}`, "11px") + 2,
       Math.min(120, measureText(this.textOf(index, term), LABEL_FONT)),
     ]));
+    const ends = replicas.map(({ last }) => last).sort((a, b) => b - a);
     let columns = [];
-    for (const index of new Set([indexes[0], conflict, ...replicas.map(({ last }) => last), ...indexes])) {
+    for (const index of new Set([conflict, ...ends, ...ends.map((last) => last + 1), ...indexes])) {
       if (!indexes.includes(index)) continue;
       let [right, previous] = [LOGS_LEFT, 0];
       const added = { index, width: Math.ceil(measure(index)), newestTerm: Math.max(...termsAt(index)) };
@@ -63,7 +64,7 @@ class LogView {
     const commitX = (committed ? committed.x + committed.width + ENTRY_GAP : LOGS_LEFT) - ENTRY_GAP / 2 + (isInGap ? ELLIPSIS_WIDTH : 0);
     const gaps = columns.filter(({ hasGap, index }, column) => hasGap && (replica.truncated?.[index - 1] || replica.last > (columns[column - 1]?.index ?? 0)));
     return [
-      html`<text y="${y + 22}" class="bold ${leads ? "leader" : isUp ? "" : "lost struck"}">${name}${leads ? "▲" : ""}</text>`,
+      html`<text y="${y + 22}" class="bold ${leads ? "leader" : isUp ? "" : "lost"}">${name}${leads ? "▲" : isUp ? "" : "×"}</text>`,
       ...gaps.map(({ x }) => html`<text x="${x - ELLIPSIS_WIDTH - 1}" y="${y + 20}" class="small">…</text>`),
       ...columns.flatMap((column) => [this.renderEntry(name, replica, column, y), this.renderRemoved(name, replica, column, y)]).filter(Boolean),
       html`<path d="M${commitX} ${y - 2}v${ENTRY_HEIGHT + 4}" class="commit" data-of="${name}"/>`,
@@ -85,7 +86,7 @@ class LogView {
       text.startsWith("✗") && "The write changed nothing: it was rejected, or a duplicate.",
     ].filter(Boolean).join(" ");
     const hasRoom = (replica.truncated?.[index] ?? term) === term;
-    const [remark, color] = isConflict ? ["conflict", "lost"] : [isSynced ? "" : "not on disk", "unknown"];
+    const [remark, color] = isConflict ? ["↑ conflict", "lost"] : [isSynced ? "" : "not on disk", "unknown"];
     return html`<g ${selectable(key, description, this.chosen === key)} transform="translate(${x} ${y})">
       <rect width="${width}" height="${isCommitted ? ENTRY_HEIGHT : 17}" rx="3" class="${termTint(term)}"/>
       <rect width="${width}" height="${ENTRY_HEIGHT}" rx="3" class="entry ${isCommitted ? "" : "dashed"}"/>
@@ -100,7 +101,8 @@ class LogView {
     if (!term || term === replica.log?.[index]) return null;
     const [key, text] = [`removed ${server} ${index}`, this.textOf(index, term)];
     const description = `#${index} ${text || "an entry"}, of term ${term}, was truncated from the log of ${server}, or lost with its unsynced writes.`;
-    return html`<g ${selectable(key, description, this.chosen === key)}>
-      <text x="${x}" y="${y + (replica.log?.[index] ? 48 : 22)}" class="bold lost">× <tspan class="struck">${clipText(text || `#${index}`, width - 12, LABEL_FONT)}</tspan></text></g>`;
+    return html`<g ${selectable(key, description, this.chosen === key)} transform="translate(${x} ${y + (replica.log?.[index] ? ENTRY_HEIGHT : 10)})">
+      <rect width="${width}" height="15" rx="3" class="lost"/>
+      <text x="4" y="11" class="small bold ground">${clipText(`× ${text || `#${index}`}`, width - 8, "bold 11px")}</text></g>`;
   }
 }

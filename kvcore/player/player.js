@@ -12,12 +12,14 @@ const LEGEND = [
   "An entry's color shows its term. ✕ after a key is a delete; ✗ before it is a write that changed nothing.",
   "Above the slider: × a fault or a loss, ✓ a healed network, ▲ a new leader, ! a violation.",
   "Keys: Space plays, ← and → step, Home and End go to either end. E, C, F and L jump to the next election, commit, fault and log line; with Shift, to the previous one.",
+  "On a server, a link or a client, Space selects it, and Enter also moves to its actions.",
 ];
 const QUIET_MICROSECONDS = 3_000_000; // longer than nats-py waits before it reconnects
 const VALUES_COUNT = 12;
 const NEARBY_STEPS_COUNT = 30;
 const META = "_meta_";
 
+const bucketOf = (scene) => scene.group.replace(/^KV_/, "");
 const seconds = (at) => `${(at / 1e6).toFixed(3)} s`;
 
 export class Player {
@@ -123,9 +125,9 @@ export class Player {
     return this.steps[this.index];
   }
 
-  // Whether no event follows. Playback that drives the cluster lags a little, but counts too.
+  // Whether no event follows. While playback drives the cluster, repetition doesn't count.
   get isInPresent() {
-    return this.liveSince !== null || this.index >= this.steps.findLastIndex((step) => step.events.length);
+    return this.index >= this.steps.findLastIndex((step) => step.events.length && !(step.skip && this.liveSince !== null));
   }
 
   // Whether the live cluster has done nothing new for a while.
@@ -208,7 +210,8 @@ export class Player {
   // Move forward by `ms` of playback at normal speed.
   advance(ms) {
     const { steps } = this;
-    let [index, elapsed] = [this.index, this.elapsed + ms];
+    const isIdle = this.step.kind === "wait" && this.playback.at - this.step.start >= IDLE_SLICE_MICROSECONDS;
+    let [index, elapsed] = [this.index, this.elapsed + (isIdle ? 4 * ms : ms)];
     if (this.mode === "stepping" && elapsed >= this.step.action) return this.jump(index);
     for (; index < steps.length - 1 && elapsed >= steps[index].duration; index += 1) elapsed -= steps[index].duration;
     const [isLast, isOver] = [index === steps.length - 1, elapsed >= steps[index].duration];
@@ -244,7 +247,7 @@ export class Player {
     const known = playback.recording.events.length;
     if (isClick) this.clicks.push(playback.recording.end);
     playback.extend(part);
-    if (this.scene.group === META) this.scene.group = part.group;
+    if (this.scene.group === META && !this.hasChosenGroup) this.scene.group = part.group;
     this.updateSteps();
     const last = this.steps.length - 1;
     const firstNew = this.steps.findIndex(({ first, events }) => events.length && first >= known);
@@ -254,8 +257,11 @@ export class Player {
     } else if (mode === "waiting") {
       this.goTo(last, Infinity);
       if (firstNew >= 0) this.animateStep(firstNew);
-      else if (this.isQuiet) this.jumpToEnd();
-      else this.advanceCluster();
+      else if (!this.isQuiet) this.advanceCluster();
+      else {
+        this.note = "The cluster is idle.";
+        this.jumpToEnd();
+      }
     } else if (this.index > last || (isInPresent && mode === "paused")) {
       this.jumpToEnd();
     } else {
@@ -270,14 +276,15 @@ export class Player {
     if (!button) return;
     this.note = "";
     const { do: action, step, key, verb } = button.dataset;
+    if (event.detail > 1 && button.closest(".verbs")) return; // a double click would hit the next action
     if (action === "play") this.toggle();
     else if (action === "back") this.jump(Math.max(0, this.index - 1));
     else if (action === "next") this.stepForward();
-    else if (action === "end") this.jumpToEnd();
+    else if (action === "end") this.goTo(this.steps.length - 1, Infinity);
     else if (action === "fork") this.live.fork(this);
     else if (action === "call") this.live.call(this);
     else if (step) this.jump(Number(step));
-    else if (verb) JSON.parse(verb).forEach((command) => this.live.send(command));
+    else if (verb) this.live.send({ do: "call", calls: JSON.parse(verb) });
     else if (key) this.choose(key, event.shiftKey);
   }
 
@@ -289,6 +296,7 @@ export class Player {
     const names = before.includes(name) ? before.filter((each) => each !== name) : [...before, name];
     scene.chosen = isMore && kind === "server" && names.length ? `server${names.length > 1 ? "s" : ""} ${names.join(" ")}` : key;
     this.draw();
+    this.part("[name=call]")?.focus({ preventScroll: true });
   }
 
   onChange(event) {
@@ -296,6 +304,7 @@ export class Player {
     if (dataset.do === "speed") this.speed = Number(value);
     if (dataset.do === "group") {
       this.scene.group = value;
+      this.hasChosenGroup = true;
       this.updateSteps();
       this.goToTime(this.playback.at);
       this.explain("Each bucket has its own leader, its own followers and its own log.");
@@ -313,8 +322,14 @@ export class Player {
       End: () => this.jumpToEnd(),
     };
     if (JUMPS[key.toLowerCase()]) keys[key] = () => this.jumpToKind(JUMPS[key.toLowerCase()], shiftKey);
-    if (target.dataset.key) keys[" "] = keys.Enter = () => this.choose(target.dataset.key, shiftKey);
-    else if (!target.matches("button, summary")) keys[" "] = () => this.toggle();
+    if (target.dataset.key) {
+      keys[" "] = () => this.choose(target.dataset.key, shiftKey);
+      keys.Enter = () => {
+        keys[" "]();
+        this.part(".verbs :enabled:not(.past *)")?.focus({ preventScroll: true });
+      };
+    } else if (!target.matches("button, summary")) keys[" "] = () => this.toggle();
+    if (key.length === 1) event.stopPropagation(); // in a notebook, X would cut this cell
     if (!keys[key]) return;
     this.note = "";
     event.preventDefault();
@@ -388,7 +403,7 @@ export class Player {
     const values = Object.entries(this.playback.state.groups?.[this.scene.group]?.values ?? {});
     const chips = values.slice(-VALUES_COUNT).map(([key, value]) => html`<span><b>${key}</b> = ${value}</span> `);
     const more = values.length > VALUES_COUNT ? `and ${values.length - VALUES_COUNT} more` : "";
-    setContent(this.part(".values"), html`Committed values: ${chips.length ? chips : "none"}${more}`);
+    setContent(this.part(".values"), html`Committed values${this.scene.group === META ? "" : ` in ${bucketOf(this.scene)}`}: ${chips.length ? chips : "none"}${more}`);
   }
 
   drawDetails() {

@@ -80,11 +80,17 @@ class Scene {
       `The network between ${one} and ${other} is cut: messages are dropped in both directions.`,
     ][cuts.length];
     const [key, line] = [`link ${one} ${other}`, this.connect(cuts[0] ?? [one, other])];
+    const isOpen = [one, other].every((name) => ["up", "paused"].includes(this.playback.status(name)));
     const end = pointOn(line, 0.5);
-    const oneWay = cuts.length === 1 ? [renderLine([line[0], end], "lost-edge"), this.renderCross(end)] : "";
+    const oneWay = cuts.length === 1 ? [renderLine(placeBarrier(line), "cross lost-edge"), this.renderHead(shift(end, line, -2, 0), line, "lost")] : "";
     const grip = [...line, ...line.toReversed()].map((point, index) => shift(point, line, 0, index < 2 ? 9 : -9));
     return html`<g ${selectable(key, description, this.chosen === key)}>
-      <polygon points="${grip.map(({ x, y }) => `${x},${y} `)}" class="grip"/>${renderLine(line, "link")}${oneWay}</g>`;
+      <polygon points="${grip.map(({ x, y }) => `${x},${y} `)}" class="grip"/>${renderLine(line, isOpen ? "link" : "link dotted")}${oneWay}</g>`;
+  }
+
+  renderHead(tip, line, color) {
+    const corners = [tip, shift(tip, line, -12, 6), shift(tip, line, -12, -6)];
+    return html`<polygon points="${corners.map(({ x, y }) => `${x},${y} `)}" class="${color}"/>`;
   }
 
   renderCross({ x, y }) {
@@ -104,11 +110,13 @@ class Scene {
   labelServer(name) {
     const status = this.playback.status(name);
     const { role = "no replica", votes = {} } = this.replicas[name] ?? {};
-    if (status !== "up") return ["down", status, status === "paused" && role === "leader" ? "still thinks it leads" : ""];
-    if (this.successorOf(name)) return ["replaced", "△ old leader", "still thinks it leads"];
+    if (status !== "up") return ["down", `× ${status}`, status === "paused" && role === "leader" ? "still thinks it leads" : ""];
+    if (this.successorOf(name)) return ["replaced", "▲ old leader", "still thinks it leads"];
     if (role === "leader") return ["leads", "▲ leader", ""];
-    if (role !== "candidate") return [role === "pre-candidate" ? "campaigns" : "follows", role, ""];
-    return ["campaigns", role, `${Object.keys(votes).length} of ${Object.keys(this.replicas).length} votes`];
+    if (role === "pre-candidate") return ["campaigns", role, this.hasTimerExpired(name) ? "" : "wants to lead"];
+    if (role !== "candidate") return ["follows", role, ""];
+    const coming = this.replicas[name].last === 1 && this.playback.recording.timers[this.group]; // a new bucket's replicas
+    return ["campaigns", role, `${Object.keys(votes).length} of ${Object.keys({ ...this.replicas, ...coming }).length} votes`];
   }
 
   renderServer(name) {
@@ -139,13 +147,17 @@ class Scene {
     return `${successor ? replaced : roles[replica.role]} ${refusals.join("")}${log}`;
   }
 
+  hasTimerExpired(name) {
+    return this.step.kind === "timeout" && subjectOf(this.step.events[0]) === `${name}'s`;
+  }
+
   renderTimer(name) {
     const { role } = this.replicas[name] ?? {};
-    const hasExpired = this.step.kind === "timeout" && this.step.caption.startsWith(`${name}'`);
+    const hasExpired = this.hasTimerExpired(name);
     const timer = hasExpired ? { left: 0, fraction: 0 } : this.playback.timer(this.group, name);
     if (!timer || !role || role === "leader" || this.playback.status(name) !== "up") return "";
-    const circle = html`r="9" pathLength="1" transform="translate(110 16) rotate(-90)"`;
-    const words = hasExpired ? "timer expired" : role === "candidate" ? "" : `timer ${Math.round(timer.left / 1000)} ms`;
+    const circle = html`r="9" pathLength="1" transform="translate(112 15) rotate(-90)"`;
+    const words = this.labelServer(name)[2] ? "" : `timer ${hasExpired ? "expired" : `${Math.round(timer.left / 1000)} ms`}`;
     return html`<g data-timer="${name}" ${moveToCorner(this.places[name])}><circle ${circle} class="dial"/>
       <circle ${circle} class="timer ${role === "follower" ? "follower" : "candidate"}-edge" stroke-dasharray="${timer.fraction.toFixed(3)} 1"/>
       <text x="9" y="53" class="small ${hasExpired ? "bold" : ""}">${words}</text></g>`;
@@ -168,11 +180,14 @@ class Scene {
   placeClients() {
     const { processes = dictionary(), operations = {}, clients } = this.playback.state;
     const last = dictionary();
-    for (const [number, { client }] of Object.entries(operations)) last[client] = Math.max(last[client] ?? 0, number);
+    for (const [number, { client }] of Object.entries(operations)) {
+      last[client] = Math.max(last[client] ?? -1, number.includes(".") ? -1 : number); // a watch update isn't activity
+    }
     const rank = (name) => (this.processFaults(name) ? 2 : Number(name in processes));
     const free = [...this.layout.slots];
     const names = Object.keys({ ...processes, ...clients }).filter((name) => !this.places[name]); // a name has one place
-    const shown = names.sort((a, b) => rank(b) - rank(a) || last[b] - last[a]).slice(0, free.length).sort();
+    const latest = names.toSorted((a, b) => rank(b) - rank(a) || last[b] - last[a]).slice(0, free.length);
+    const shown = names.filter((name) => latest.includes(name)); // a new client takes nobody's place
     for (const name of shown) {
       const server = this.places[this.serverOf(name)] ?? this.layout.hub;
       const cost = (slot) => lengthOf([slot, server]) + ((slot.y < SERVERS_TOP) === (server.y < SERVERS_TOP + 1) ? 0 : 1000);
@@ -195,7 +210,7 @@ class Scene {
     return html`<g ${selectable(`client ${name}`, description, this.chosen === `client ${name}`)} ${moveToCorner(this.places[name])} text-anchor="middle">
       <rect width="${CLIENT.width}" height="${CLIENT.height}" rx="14" class="card ${color}-edge ${outcome === "unknown" ? "dotted" : ""}"/>
       <text x="${CLIENT.width / 2}" y="15" class="bold ${faults ? "lost" : "client"}">${clip(title, LABEL_FONT)}</text>
-      <text x="${CLIENT.width / 2}" y="28" class="small">${clip(text, "11px")}</text>
+      <text x="${CLIENT.width / 2}" y="28" class="small">${clip(text.replace(/^creates the /, "creates "), "11px")}</text>
       <text x="${CLIENT.width / 2}" y="41" class="small ${color}">${clip(result, "11px")}</text></g>`;
   }
 
@@ -222,7 +237,11 @@ class Scene {
       return { event, line, text: clipText(event.label ?? "", 130, LABEL_FONT) };
     });
     for (const arrow of arrows.toReversed()) {
-      arrow.label = placeLabel(arrow.line, measureText(arrow.text, LABEL_FONT) + 4, obstacles);
+      const place = (text) => placeLabel(arrow.line, measureText(text, LABEL_FONT) + 4, obstacles);
+      const isUnderWay = !arrow.event.lost && arrow.event.until > this.step.at;
+      const hasRoom = arrows.length < 3 && lengthOf(arrow.line) > 60;
+      if (isUnderWay && hasRoom && !place(`${arrow.text} (in flight)`).cost) arrow.text += " (in flight)";
+      arrow.label = place(arrow.text);
       obstacles.boxes.push(arrow.label);
     }
     return arrows;
@@ -243,8 +262,7 @@ class Scene {
     const color = this.colorOf(event);
     const isReply = /Reply|answer|created/.test(event.kind);
     const hasHit = event.lost && fraction === 1;
-    const corners = [tip, shift(tip, line, -12, 6), shift(tip, line, -12, -6)];
-    const head = hasHit ? this.renderCross(tip) : html`<polygon points="${corners.map(({ x, y }) => `${x},${y} `)}" class="${color}"/>`;
+    const head = hasHit ? this.renderCross(tip) : this.renderHead(tip, line, color);
     return [renderLine([line[0], shift(tip, line, hasHit ? 0 : -10, 0)], `arrow ${color}-edge ${isReply ? "reply" : ""}`), head];
   }
 

@@ -8,7 +8,7 @@
 const BURST_MICROSECONDS = 10_000; // events further apart never share a caption
 const WAIT_MICROSECONDS = 100_000; // the shortest silence that can be a step
 const ACTION_MS = 800;
-const RUN_MS = 80_000; // a longer run gets a faster pace
+const RUN_MS = 85_000; // a longer run gets a faster pace
 // How often each pattern of events plays at reading speed, and whether a fault resets the count.
 const PACES = [{ times: 2, resets: true }, { times: 2 }, { times: 1 }, { times: 0 }];
 const QUICK_STEPS_COUNT = 3; // fast-forwarding fewer would only make the caption flicker
@@ -92,6 +92,8 @@ function buildSteps(playback, group, clicks) {
     step.at = Math.min(next.start, Math.max(step.start, ...arrivals));
     step.count = countAt(step.at);
     step.caption = index ? writeCaption(step.events) : "Press Play, or Step to go at your own pace.";
+    const silence = Math.round((step.start - steps.at(-1)?.at) / 1e5) / 10; // seconds
+    if (silence >= 1) step.caption = `${silence} s later: ${step.caption}`;
     steps.push(step);
     if (["fault", "election"].includes(step.kind)) hasWaited = false;
     const isRace = next.kind === "timeout" && !hasWaited;
@@ -114,15 +116,15 @@ function markRoutine(steps, clicks, pace) {
   let [seen, isSetup] = [dictionary(), false];
   for (const step of steps) {
     const { kind, events, start } = step;
-    const { lost, label = "" } = events.at(-1) ?? {};
+    const { lost, label = "", text } = events.at(-1) ?? {};
     const click = clicks.findLast((at) => at <= start);
     const { times, resets } = click === undefined ? pace : PACES[0];
     if (resets && ["fault", "heal", "start"].includes(kind)) seen = dictionary();
-    const pattern = [click, kind, lost, kind === "watch" || label.replace(/#.*/, "")];
+    const pattern = [click, kind, lost, kind === "log" ? text.replace(/\d+/g, "") : kind === "watch" || label.replace(/#.*/, "")];
     const isEnd = !events.length && !step.isRace;
     isSetup = kind === "create" || (isSetup && !isEnd && ![...FAULTS, "gave up", "request"].includes(kind));
     if (!isSetup) seen[pattern] = (seen[pattern] ?? 0) + 1;
-    const isRoutine = seen[pattern] > Math.max(times, SETBACKS.includes(kind)) && !isEnd && !NEVER_QUICK.includes(kind);
+    const isRoutine = seen[pattern] > Math.max(times, kind === "log" ? 3 : Number(SETBACKS.includes(kind))) && !isEnd && !NEVER_QUICK.includes(kind);
     step.skip = isSetup ? "setup" : isRoutine ? "routine" : "";
     if (kind === "created") isSetup = false;
   }
@@ -181,6 +183,8 @@ function describeWait(playback, group, { isRace }) {
   const timed = unled.filter((name) => replicas[name].role === "follower" && playback.timer(group, name));
   if (timed.length) return `No heartbeats reach ${listNames(timed)}, so ${timed.length > 1 ? "their election timers run" : "its election timer runs"} down.`;
   if (isRace) return "The election timers run down.";
+  const waiting = Object.values(playback.state.operations ?? {}).filter((call) => call.answer === "");
+  if (waiting.length) return `There is still no reply for ${listNames([...new Set(waiting.map((call) => call.client))])}.`;
   if (!running.length) return "No replica of this bucket is running.";
   if (!leaders.length) return "There is no leader, so no write can be committed.";
   if (leaders.length > 1) return `${listNames(leaders)} each believe that they lead.`;

@@ -3,7 +3,7 @@
 The frontend sends these commands, and the kernel replies with the new part of the recording:
 
     {"do": "pass", "seconds": 0.1}                              advance virtual time
-    {"do": "call", "verb": "cut", "arguments": ["n1", "n2"]}    call a cluster method
+    {"do": "call", "calls": [["cut", "n1", "n2"]]}              call cluster methods
     {"do": "put", "client": "app", "bucket": "b", "key": "a", "value": "1"}    also "get"
     {"do": "fork", "at": 1200000}                               rewind to 1.2 s and continue
     {"do": "read"}                                              fetch the run and subscribe
@@ -63,6 +63,7 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
         self._reader = reader
         self._tasks: set[asyncio.Task[None]] = set()
         self.on_msg(lambda _widget, message, _buffers: self.handle_command(message))
+        self._commands = 0  # number of commands in progress
         self._views = 0  # number of subscribed frontend views
         from IPython import get_ipython
 
@@ -87,12 +88,14 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
 
     async def _execute(self, message: Mapping[str, Any]) -> None:
         code = failure = ""
+        self._commands += 1
         try:
             match message["do"]:
                 case "pass":
                     await asyncio.sleep(message["seconds"])
                 case "call":
-                    code = await _call_method(self.cluster, message["verb"], message["arguments"])
+                    for method, *arguments in message["calls"]:
+                        code += await _call_method(self.cluster, method, arguments) + "\n"
                 case "put" | "get":
                     code = await self._begin_call(message)
                 case "fork":
@@ -101,7 +104,9 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
                     self.send({"part": self._reader.recording.part()})
         except _ERRORS as error:
             failure = f"Command failed: {error or type(error).__name__}"
-        answer = {"said": code, "failed": failure, "isForked": message["do"] == "fork"}
+        finally:
+            self._commands -= 1
+        answer = {"said": code.strip(), "failed": failure, "isForked": message["do"] == "fork"}
         self.send({"part": self._reader.read(), "isCalling": bool(self._tasks)} | answer)
 
     async def _begin_call(self, message: Mapping[str, Any]) -> str:
@@ -111,7 +116,10 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
             client = self.cluster.simulation.find_client(name)
         except ValueError:  # after a fork no client is connected
             client = await self.cluster.connect(name=name)
-            line = f'client = await cluster.connect(name="{name}")\n'
+            line = (
+                f"client = await cluster.connect(name={_quote(name)})\n"
+                f"kv = await client.jetstream().key_value({_quote(message['bucket'])})\n"
+            )
         task = asyncio.ensure_future(_put_or_get(client, message))
         self._tasks.add(task)
         task.add_done_callback(partial(self._on_call_done, name, self._count_requests(name)))
@@ -126,7 +134,7 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
         if isinstance(error, InvalidKeyError):
             self.send({"failed": "A key may contain only letters, digits and -/_=. (no spaces)."})
         elif error and self._count_requests(client) == requests_before:  # no event describes it
-            self.send({"failed": f"The request reached no server: {client} lost its connection."})
+            self.send({"failed": "The request reached no server: the connection broke. Try again."})
 
     async def _fork(self, at: int) -> str:
         """Rewind to `at` microseconds, and rebind the notebook's variables to the new cluster."""
@@ -142,7 +150,7 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
         self._reader.read()
         self.cluster.simulation.loop.observers[self._send_update] = None
         self.send({"part": self._reader.recording.part()})
-        return f"cluster = await cluster.rewind({seconds})\nclient = await cluster.connect()"
+        return f"cluster = await cluster.rewind({seconds})"
 
     def _send_update(self, _result: object = None) -> None:
         """Send new events to the frontend, after each cell and twice a second during one."""
@@ -150,7 +158,7 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
             from IPython import get_ipython
 
             get_ipython().events.unregister("post_run_cell", self._send_update)
-        elif self._views > 0:
+        elif self._views > 0 and not self._commands:  # a command's reply carries its events
             self.send({"part": self._reader.read()})
 
 
@@ -175,5 +183,11 @@ async def _put_or_get(client: Client, message: Mapping[str, Any]) -> None:
 
 def _format_as_python(message: Mapping[str, Any]) -> str:
     """Format a put or get command as a line of Python."""
-    value = f', b"{message["value"]}"' if message["do"] == "put" else ""
-    return f'await kv.{message["do"]}("{message["key"]}"{value})'
+    value = f", {_quote(message['value'].encode())}" if message["do"] == "put" else ""
+    return f"await kv.{message['do']}({_quote(message['key'])}{value})  # in {message['bucket']}"
+
+
+def _quote(value: str | bytes) -> str:
+    """Return a Python literal, in double quotes like those of the lessons if possible."""
+    literal = repr(value)
+    return literal if '"' in literal else literal.replace("'", '"')

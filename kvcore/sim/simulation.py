@@ -269,12 +269,12 @@ class Simulation:
         return list(self._clients)
 
     def find_client(self, name: str) -> Client:
-        """Return the connected client that has this name in `requests`.
+        """Return the newest connected client that has this name in `requests`.
 
         Raises:
             ValueError: No such client is connected.
         """
-        for client in self.clients:
+        for client in reversed(self.clients):
             if self._network.traffic.name_of(client) == name:
                 return client
         raise ValueError(f"no client {name!r} is connected")

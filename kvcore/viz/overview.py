@@ -49,6 +49,10 @@ def cluster_overview(
         _draw_process(canvas, y, log, describe_server(log, logs))
         _draw_disk(canvas, y, log, [entry for entry in committed if entry.index > log.last_index])
         if log.name == client_at:
+            canvas.rect(_LINK_X - 3, y + 13, 6, 10, "ground")  # a crossing, not a junction
+            if log.role == "follower" and any(each.role == "leader" for each in logs):
+                note = "forwards requests to the leader"
+                canvas.text(_PROCESS_X, y + _ROW_HEIGHT + 12, note, "small client")
             canvas.arrow((_LEFT + _CLIENT_WIDTH + 2, y + 18), (_PROCESS_X - 3, y + 18), "client")
             canvas.text(_LINK_X + 6, y + 11, "requests", "small client")
     description = _build_alt_text(logs, client_at)
@@ -60,7 +64,7 @@ def cluster_overview(
         ),
     )
     return Picture(
-        canvas.render(_TOP + height + 14, title or "cluster overview", description),
+        canvas.render(_TOP + height + 20, title or "cluster overview", description),
         description,
         table,
     )

@@ -125,7 +125,7 @@ class Timeline(FrozenStruct):
     leader_terms: tuple[LeaderTerm, ...] = ()
     outages: tuple[Outage, ...] = ()
     marks: tuple[TimelineMark, ...] = ()
-    left_out: str = ""  # a sentence for the alt text about what is not drawn
+    left_out: str = ""  # a sentence about what is not drawn
     disk_writes: tuple[DiskWrite, ...] = ()
     min_span: float = 0.0
 
@@ -190,15 +190,17 @@ def space_time_diagram(
     for lane in timeline.lanes:
         _draw_bars(drawing, timeline, lane)
     drawing.finish()
+    height = drawing.bottom + 34
+    if timeline.left_out and not timeline.messages:  # or a follower would seem to ack on its own
+        drawing.canvas.text(16, height + 8, timeline.left_out, "small follower")
+        height += 16
     description = alt or _build_alt_text(title, timeline)
     table = (
         _build_event_table(timeline)
         if timeline.has_server_events
         else _build_call_table(timeline.operations, timeline.bands)
     )
-    return Picture(
-        drawing.canvas.render(drawing.bottom + 34, title, description), description, table
-    )
+    return Picture(drawing.canvas.render(height, title, description), description, table)
 
 
 def _draw_bars(drawing: SpaceTimeCanvas, timeline: Timeline, lane: str) -> None:

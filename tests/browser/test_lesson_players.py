@@ -33,7 +33,7 @@ READ_STEPS = """() => player.steps.map((step, index) => {
         ...step,
         caption: caption.textContent,
         replicas: Object.fromEntries(replicas.map(([name, {role, term, votes}]) =>
-            [name, {role, term, votes: votes ?? {}, status: player.playback.status(name)}])),
+            [name, {role, term, votes: {...votes}, status: player.playback.status(name)}])),
         timers: all("[data-timer]").map((timer) => timer.dataset.timer),
         controls: all(".bar button, .bar input, .actions, summary")
             .map((control) => [box(control).x, box(control).y]),

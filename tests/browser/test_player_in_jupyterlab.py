@@ -118,9 +118,11 @@ def test_client_put_and_one_way_link_failure(lab):
     shown.get_by_role("textbox").fill("size=10")
     shown.get_by_role("button", name="put or get").click()
     shown.locator(".values:has-text('size = 10')").wait_for()
+    shown.get_by_role("button", name="Play", exact=True).wait_for()
     shown.locator('[data-key="link n2 n3"]').focus()
     lab.page.keyboard.press("Enter")
-    shown.get_by_role("button", name="drop messages from n3 to n2").click()
+    assert shown.locator(":focus").inner_text() == "cut both ways"
+    shown.get_by_role("button", name="drop n3 → n2").click()
     shown.locator('[data-key="link n2 n3"] .cross').wait_for()
     shown.press("End")
     assert lab.run("print((await kv.get('size')).value)") == "b'10'\n"
@@ -185,7 +187,7 @@ def test_forked_player_of_five_servers_fits_a_laptop_screen(laptop, screenshots)
     for method in ("pause", "resume"):
         shown.get_by_role("button", name=f"{method} n2").click()
         shown.locator(f"summary:has-text('{method}')").wait_for()
-    shown.press("End")
+        shown.press("End")
     assert shown.locator(".values span").count() == 9
     assert shown.evaluate("each => each.offsetHeight <= each.closest('.jp-Notebook').clientHeight")
     for theme in ("light", "dark"):
@@ -204,3 +206,32 @@ def test_put_on_a_broken_connection_is_reported(lab):
     lab.page.keyboard.press("Enter")
     shown.locator(".explained:has-text('reached no server')").wait_for()
     assert "size" not in shown.locator(".values").inner_text()
+
+
+def test_actions_are_disabled_in_the_past_and_letters_stay_in_the_player(lab):
+    lab.open(LESSON)
+    lab.run(BUCKET + "player(cluster)")
+    shown = lab.page.locator(".kv-player[data-follows]")
+    count = lab.js("return cells.length;")
+    shown.locator('[data-key="server n1"]').click()
+    lab.page.keyboard.type("xaa")
+    assert lab.js("return cells.length;") == count
+    shown.get_by_role("button", name="Back").click()
+    assert shown.get_by_role("button", name="crash n1").is_disabled()
+    shown.get_by_role("button", name="skip ahead").click()
+    assert shown.get_by_role("button", name="crash n1").is_enabled()
+
+
+def test_equivalent_python_runs_after_a_fork(lab):
+    lab.open(LESSON)
+    lab.run(BUCKET + "player(cluster)")
+    shown = lab.page.locator(".kv-player[data-follows]")
+    shown.get_by_role("button", name="Back").click()
+    shown.get_by_role("button", name="fork here").click()
+    shown.locator("summary:has-text('rewind')").wait_for()
+    shown.locator('[data-key="client app"]').click()
+    lab.page.keyboard.type('size = "é\n')
+    shown.locator("summary:has-text('kv.put')").wait_for()
+    shown.press("End")
+    code = shown.locator("pre").text_content()
+    assert lab.run(code + "print((await kv.get('size')).value.decode())").strip() == '"é'

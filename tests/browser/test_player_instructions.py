@@ -66,8 +66,7 @@ class LessonPlayer:
         assert f"`{pair}`" in self.text
         before = self.read("pre")
         self.click(f"client {client}")
-        self.root.get_by_role("textbox").fill(pair)
-        self.root.get_by_role("textbox").press("Enter")
+        self.root.page.keyboard.type(f"{pair}\n")
         self.settle(before)
 
     def settle(self, python):
@@ -151,6 +150,8 @@ def test_11_acked_entry_is_not_on_disk(laptop):
     player.act("power cut n1")
     player.act("restart n1")
     assert player.find_servers("▲") == ["n1"]
+    is_lost = "lamp" not in player.read(".values")
+    assert ("× lamp" in player.read(".logs")) == is_lost
 
 
 def test_build_4_mark_leads_to_the_crash(laptop):
@@ -178,8 +179,8 @@ def test_challenge_no_leader(laptop):
     player = LessonPlayer(laptop, "playground")
     player.click("server n1")
     player.act("isolate n1")
-    player.click("link n2 n3")
-    player.act("cut both ways")
+    player.click("server n2")
+    player.act("isolate n2")
     assert player.find_servers("pre-candidate") == ["n1", "n2", "n3"]
     assert player.root.locator("[data-timer]").count() == 3
     player.act("heal the network")

@@ -62,7 +62,7 @@ def page(chromium, run, observed_runs):
 
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=chromium, args=FLAGS)
-        page = browser.new_page(viewport={"width": 720, "height": 900}, reduced_motion="reduce")
+        page = browser.new_page(viewport={"width": 1280, "height": 900}, reduced_motion="reduce")
         thrown = []
         page.on("pageerror", thrown.append)
         page.goto(f"file://{run[1]}")

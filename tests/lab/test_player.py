@@ -299,7 +299,7 @@ def test_rejected_vote_gives_reason():
     with Simulation(3, seed=7) as simulation:
         late, other = simulation.run(behind(simulation))
         events = EventReader(simulation).read()["events"]
-    refused = [each["text"] for each in events if each.get("from") == other and "label" in each]
+    refused = [each["text"] for each in events if each.get("from") == other and "text" in each]
     assert any(f"{other} refuses to vote for {late}: its log is newer" in text for text in refused)
 
 
@@ -497,7 +497,7 @@ def test_rejected_vote_follows_its_request():
         reader.read()
     refused = next(each for each in reader.recording.events if each.kind == VOTE_REJECTED)
     assert refused.text == f"{other} refuses to vote for {late}: its log is newer than {late}'s"
-    asked = f"{late} asks {other}: would you vote for me?"
+    asked = f"A retry gets through. {late} asks {other}: would you vote for me?"
     assert asked in [each.text for each in reader.recording.events if each.at < refused.at][-3:]
     until = [each.change for each in reader.recording.events if each.at <= refused.at]
     state = state_after(until)
@@ -616,3 +616,18 @@ def test_request_to_a_paused_server_appears_once_and_before_the_server_resumes()
         reader.read()
     kinds = [event.kind for event in reader.recording.events]
     assert (kinds.count("request"), kinds.count("answer")) == (1, 1)
+
+
+def test_hopeless_campaign_is_described_once():
+    async def main():
+        js = (await simulation.connect()).jetstream()
+        await js.create_key_value(bucket="b", replicas=5)
+        simulation.partition(["n1", "n2"])
+        await asyncio.sleep(4)
+
+    with Simulation(5, seed=6) as simulation:
+        simulation.run(main())
+        part = EventReader(simulation).read()
+    late = [event for event in part["events"] if event["at"] > part["end"] - 2_000_000]
+    assert any(event["kind"] == "VoteReply" for event in late)
+    assert [event["text"] for event in late if "text" in event] == []

@@ -17,4 +17,5 @@ def show_histories(*, example: bool = False) -> None:
         show(history_diagram(_EXAMPLE, title="A slow put and two gets"))
         return
     for name, calls in HISTORIES.items():
-        show(history_diagram(calls, title=name, show_order=False))
+        title = f"{name}: which guarantees hold?"
+        show(history_diagram(calls, title=title, show_order=False))
