@@ -68,7 +68,7 @@ class EventReader:
         self._statuses: dict[str, str] = {}  # by server
         self._shortened: set[tuple[str, str]] = set()  # replicas that have lost entries
         self._appends: dict[tuple[str, str], TracedMessage] = {}  # the latest, by group, receiver
-        self._is_partitioned = False
+        self._network_faults: set[str] = set()  # the kinds in force
         self._described: set[tuple[str, str]] = set()  # see `_omit_repetition`
         policies = [host.sync_policy for host in simulation.hosts.values()]
         self._disk_suffix = " on disk" if set(policies) == {"always"} else ""
@@ -222,11 +222,13 @@ class EventReader:
     def _on_network_change(self, record: Trace) -> None:
         fields = record.fields
         if record.kind == "heal":
-            self._is_partitioned = False
+            text = "The network is healed" if self._network_faults else ""
+            self._network_faults.clear()
             change: StatePatch = {"partition": None, "cuts": None}
-            self._add_event(record, "heal", "The network is healed", change=change)
+            self._add_event(record, "heal", text, change=change)
             return
         if record.kind == "cut":
+            self._network_faults.add("cut")
             sender, to = str(fields["sender"]), str(fields["to"])
             text = f"Messages from {sender} to {to} are now dropped"
             shared = "Messages ", f"from {sender} to {to}", " are now dropped"
@@ -234,9 +236,9 @@ class EventReader:
             self._add_event(record, "fault", text, change=change, shared=shared)
             return
         sides = sides_of(record)
-        subject = "The partition now" if self._is_partitioned else "A partition"
+        subject = "The partition now" if "partition" in self._network_faults else "A partition"
         text = f"{subject} separates {describe_sides(sides)}"
-        self._is_partitioned = True
+        self._network_faults.add("partition")
         pairs: dict[str, Any] = {
             name: {other: True for others in sides if others is not side for other in others}
             for side in sides

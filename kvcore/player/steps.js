@@ -93,7 +93,7 @@ function buildSteps(playback, group, clicks) {
     step.count = countAt(step.at);
     step.caption = index ? writeCaption(step.events) : "Press Play, or Step to go at your own pace.";
     const silence = Math.round((step.start - steps.at(-1)?.at) / 1e5) / 10; // seconds
-    if (silence >= 1) step.caption = `${silence} s later: ${step.caption}`;
+    if (silence >= 1 && !clicks.includes(step.start)) step.caption = `${silence} s later: ${step.caption}`;
     steps.push(step);
     if (["fault", "election"].includes(step.kind)) hasWaited = false;
     const isRace = next.kind === "timeout" && !hasWaited;
