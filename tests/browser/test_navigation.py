@@ -22,7 +22,7 @@ def test_links_lead_from_progress_to_lessons_and_a_glossary_entry(lab, screensho
 
     lab.open(START_PAGE)
     animation = lab.page.get_by_alt_text("Animation of three servers")
-    expect(animation).to_have_js_property("naturalWidth", 720, timeout=1000 * PAGE_S)
+    expect(animation).to_have_js_property("naturalWidth", 936, timeout=1000 * PAGE_S)
     lab.page.screenshot(path=screenshots / "start-page.png")
     lab.run("from kvcore.lab import progress_file\nprogress_file.add_attempt('05a', passed=True)")
     lab.run_again("from kvcore.lab import progress\n")
