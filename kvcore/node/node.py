@@ -432,8 +432,7 @@ class Node:
     def _on_interest(self, subject: str) -> None:
         """Wake consumers after client interest in a subject has changed."""
         for replica in self.replicas:
-            if len(replica.consumers):
-                replica.consumers.wake(subject)
+            if len(replica.consumers) and replica.consumers.wake(subject):
                 replica.group.wake()
 
     # -- inspection -------------------------------------------------------------------------

@@ -203,11 +203,11 @@ def test_purging_everything_leaves_nothing_pending(api, count):
     assert summarize(api.poll()) == [("z", count + 1, 6, 0)]
 
 
-def test_range_removal_reduces_pending_count_immediately(api):
+def test_purge_reduces_pending_count_immediately(api):
     put_keys(api, "a", "b", "c", "d")
     api.watch()
     consumer = api.hosted["KV_b"].get("c1")
-    consumer.on_removed(range(2, 4))
+    api.ask("STREAM.PURGE.KV_b", {"seq": 3})
     assert consumer.num_pending == 2
 
 

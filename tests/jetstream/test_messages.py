@@ -1,5 +1,7 @@
 """The message index, compared with a linear scan of a list."""
 
+from unittest.mock import patch
+
 import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
@@ -71,6 +73,7 @@ def matches_any(patterns: tuple[str, ...], subject: str) -> bool:
     return not patterns or any(subjects.matches(pattern, subject) for pattern in patterns)
 
 
+@patch("kvcore.jetstream.stream.messages.PROBE_COUNT", 2)  # so that some probes miss
 @settings(max_examples=100)
 @given(steps, filters, st.integers(0, 35))
 def test_index_queries_agree_with_linear_scan(script, patterns, at):

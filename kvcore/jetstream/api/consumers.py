@@ -119,11 +119,11 @@ def _is_bound_elsewhere(
     existing = context.catalog.consumers(stream_name).get(name)
     if existing is None or not existing.interested:
         return False
-    return not config.is_pull and not existing.listens_to(config.deliver_subject)
+    return not config.is_pull and existing.config.deliver_subject != config.deliver_subject
 
 
 def _check_subject_matches_body(
-    names: list[str],
+    names: tuple[str, ...],
     name: str,
     stream_name: str,
     config: ConsumerConfig,

@@ -68,16 +68,15 @@ def admit(
         check(request, stream)
     except ConfigError as rejection:
         return rejection.error
-    filters = [other.filters for other in others]
     if existing is None:
-        return _admit_new(request, action, stream, filters)
+        return _admit_new(request, action, stream, others)
     config = replace(request.normalize(), pause_until=existing.pause_until)
     if action == "first" and config.deliver_subject != existing.deliver_subject:
         return CONSUMER_BOUND
     if config != existing:
         if action == "create":
             return CONSUMER_EXISTS
-        overlap_error = check_workqueue_overlap(config.filters, filters, stream)
+        overlap_error = check_workqueue_overlap(config.filters, others, stream)
         if overlap_error is not None:
             return overlap_error
     error = check_update(existing, config) or (check_supported(request))
@@ -88,7 +87,7 @@ def _admit_new(
     request: RequestedConsumer,
     action: str,
     stream: StreamConfig,
-    others: Sequence[tuple[str, ...]],
+    others: Sequence[ConsumerConfig],
 ) -> ConsumerConfig | ApiError:
     if action == "update":
         return CONSUMER_MISSING
@@ -155,7 +154,7 @@ def check_workqueue_policies(request: RequestedConsumer, stream: StreamConfig) -
 
 
 def check_workqueue_overlap(
-    filters: tuple[str, ...], others: Sequence[tuple[str, ...]], stream: StreamConfig
+    filters: tuple[str, ...], others: Sequence[ConsumerConfig], stream: StreamConfig
 ) -> ApiError | None:
     """Return an error if filters overlap on a work queue, where a message has only one consumer."""
     if stream.retention != "workqueue" or not others:
@@ -165,9 +164,9 @@ def check_workqueue_overlap(
             400, 10099, "multiple non-filtered consumers not allowed on workqueue stream"
         )
     overlaps = any(
-        not other_filters
-        or any(subjects.overlaps(own, other) for own in filters for other in other_filters)
-        for other_filters in others
+        not other.filters
+        or any(subjects.overlaps(own, theirs) for own in filters for theirs in other.filters)
+        for other in others
     )
     if overlaps:
         return ApiError(400, 10100, "filtered consumer not unique on workqueue stream")

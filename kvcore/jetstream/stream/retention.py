@@ -55,12 +55,13 @@ def enforce(config: StreamConfig, messages: Messages, subject: str) -> list[int]
     return removed
 
 
-def enforce_all(config: StreamConfig, messages: Messages) -> list[int]:
+def enforce_all(old: StreamConfig, config: StreamConfig, messages: Messages) -> list[int]:
     """Enforce the limits on all subjects after an update, and return the removed sequences."""
     removed = enforce_totals(config, messages) if config.discard == "old" else []
-    if config.max_msgs_per_subject > 0:
+    depth = config.max_msgs_per_subject
+    if depth > 0 and not 0 < old.max_msgs_per_subject <= depth:  # only a lower limit needs a scan
         for subject in messages.matching(()):
-            removed += enforce_history(config.max_msgs_per_subject, messages, subject)
+            removed += enforce_history(depth, messages, subject)
     return removed
 
 

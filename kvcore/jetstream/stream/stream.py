@@ -431,17 +431,17 @@ class Stream:
         return outcome
 
     def _update(self, command: UpdateConfig) -> Outcome:
-        old_retention, allowed_ttl = self.config.retention, self.config.allow_msg_ttl
+        old = self.config
         config, self.meta_index = decode_config_with_index(command.config_json)
         self._set_config(config)
         self._save_config()
-        if self.config.allow_msg_ttl and not allowed_ttl:
+        if self.config.allow_msg_ttl and not old.allow_msg_ttl:
             # Messages that were mirrored or sourced earlier may already have a TTL header.
             for message in self.messages.read(self.messages.sequences()):
                 if message.header and b"\r\nNats-TTL:" in message.header:
                     self._schedule_expiry(message)
-        removed = self._cancel_expiry(retention.enforce_all(self.config, self.messages))
-        if self.config.retention == "interest" != old_retention:
+        removed = self._cancel_expiry(retention.enforce_all(old, self.config, self.messages))
+        if self.config.retention == "interest" != old.retention:
             removed += self._drop_all_unneeded()
         outcome = self._build_outcome(command, Updated())
         outcome.removed = removed

@@ -503,7 +503,7 @@ class StreamReplica:
         """Align the stream's message timestamps with this server's wall clock. Leader only."""
         if self._stream_clock.align_with_wall_clock(self.stream.time, self.stream.date_ahead):
             self._propose_date()
-        self.consumers.wake(">")  # a pause may end earlier, or later
+        self.consumers.wake_all()  # a pause may end earlier, or later
         self.group.wake()
 
     def replicate_time(self) -> None:

@@ -1,0 +1,71 @@
+"""A request's cost doesn't grow with unrelated keys or consumers.
+
+Cost is measured in executed lines of Python, which unlike time is the same in every run.
+"""
+
+import sys
+
+import pytest
+
+from kvcore.limits import SECOND_NS
+from tests.support.node_harness import NodeHarness, bucket_config
+
+
+def call_api(server: NodeHarness, endpoint: str, **body) -> None:
+    assert "error" not in server.request(f"$JS.API.{endpoint}", body)
+
+
+def build_server(size: int) -> NodeHarness:
+    """Return a server with `size` idle watchers, `size` waiting pulls, and ten keys for each."""
+    server = NodeHarness()
+    server.sync()
+    server.client()
+    call_api(server, "STREAM.CREATE.KV_b", **bucket_config())
+    server.send_raw(b"".join(b"PUB $KV.b.k.%d 0\r\n\r\n" % key for key in range(10 * size)))
+    server.sync()
+    for number in range(size):
+        watch = {"deliver_subject": f"_I.w{number}", "idle_heartbeat": SECOND_NS}
+        for name, settings in (f"w{number}", watch), (f"p{number}", {}):
+            config = {"filter_subject": f"$KV.b.{name}", "ack_policy": "none", **settings}
+            call_api(server, f"CONSUMER.CREATE.KV_b.{name}", stream_name="KV_b", config=config)
+        server.publish(f"$JS.API.CONSUMER.MSG.NEXT.KV_b.p{number}", reply=f"_I.p{number}")
+    server.wait(0.01)
+    return server
+
+
+def count_lines(request, server: NodeHarness) -> int:
+    count = 0
+
+    def trace(_frame, event, _argument):
+        nonlocal count
+        count += event == "line"
+        return trace
+
+    previous = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        request(server)
+        server.sync()
+    finally:
+        sys.settrace(previous)
+    return count
+
+
+REQUESTS = {
+    "subscribe": lambda server: server.send_raw(b"SUB _I.new.* 9\r\nUNSUB 9\r\n"),
+    "new key": lambda server: server.publish("$KV.b.new"),
+    "last match": lambda server: call_api(server, "STREAM.MSG.GET.KV_b", last_by_subj="$KV.b.>"),
+    "next match": lambda server: call_api(
+        server, "STREAM.MSG.GET.KV_b", seq=5, next_by_subj="$KV.b.>"
+    ),
+    "purge oldest": lambda server: call_api(server, "STREAM.PURGE.KV_b", seq=2),
+    "update": lambda server: call_api(
+        server, "STREAM.UPDATE.KV_b", **bucket_config(max_msgs_per_subject=5)
+    ),
+}
+
+
+@pytest.mark.parametrize("name", REQUESTS)
+def test_cost_is_flat_when_the_bucket_grows_a_hundredfold(name):
+    small, large = (count_lines(REQUESTS[name], build_server(size)) for size in (1, 100))
+    assert large < 1.1 * small
