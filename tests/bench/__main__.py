@@ -38,8 +38,8 @@ def parse_options(argv: Sequence[str]) -> argparse.Namespace:
     add_count("--rounds", default=3, help="repetitions of each server or simulator measurement")
     parser.add_argument("--update-page", action="store_true", help="rewrite docs/benchmarks.md")
     options = parser.parse_args(argv)
-    if "operations" in options.sections and not find("nats-server"):
-        parser.error("the operations section needs nats-server; install it with `make tools`")
+    if {"operations", "watchers"} & set(options.sections) and not find("nats-server"):
+        parser.error("the operations and watchers sections need nats-server; run `make tools`")
     return options
 
 
@@ -47,6 +47,8 @@ async def measure_servers(section: str, options: argparse.Namespace) -> report.C
     if section == "operations":
         compare = partial(workloads.compare_servers, samples=options.samples, rounds=options.rounds)
         return await compare(replicas=1) | await compare(replicas=3)
+    if section == "watchers":
+        return await workloads.compare_watcher_counts(options.samples, options.rounds)
     if section == "pauses":
         keys = max(options.keys)
         return {f"{keys:,} keys": pauses.measure_load(keys) | pauses.measure_churn(keys)}

@@ -13,6 +13,7 @@ from tests.bench import workloads
 
 TITLES = {
     "operations": "Operations",
+    "watchers": "Unrelated watchers (R1)",
     "keys": "Keys (kvcore R1)",
     "buckets": "Buckets (kvcore R3)",
     "pauses": "Pauses (kvcore R3)",

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from itertools import product
 from pathlib import Path
 from random import Random
 from statistics import median
@@ -13,6 +14,7 @@ from tempfile import TemporaryDirectory
 from time import perf_counter
 
 import nats
+import psutil
 from nats.js.kv import KeyValue
 
 from tests.support.real_cluster import ConfiguredCluster
@@ -24,6 +26,7 @@ IN_FLIGHT = 64
 VALUE = b"v" * 64
 KEYS_PER_BUCKET = 100
 TIMEOUT_S = 60
+WATCHER_COUNTS = (10, 990)  # a stream allows 1,000 consumers by default
 
 PUT_LATENCY = "Put latency (ms)"
 GET_LATENCY = "Get latency (ms)"
@@ -148,6 +151,10 @@ async def measure_fsyncs(kind: str, replicas: int, samples: int) -> Metrics:
     return metrics
 
 
+def compute_medians(runs: Sequence[Metrics]) -> Metrics:
+    return {name: median(run[name] for run in runs) for name in runs[0]}
+
+
 async def compare_servers(replicas: int, samples: int, rounds: int) -> dict[str, Metrics]:
     """Measure both kinds of server in alternating rounds, so that noise affects them equally."""
     runs = defaultdict(list)
@@ -158,11 +165,48 @@ async def compare_servers(replicas: int, samples: int, rounds: int) -> dict[str,
                 runs[cluster.kind].append(await measure_operations(cluster, f"b{number}", samples))
     columns = {}
     for kind in KINDS:
-        metrics = {name: median(run[name] for run in runs[kind]) for name in runs[kind][0]}
+        metrics = compute_medians(runs[kind])
         if find("strace"):
             metrics |= await measure_fsyncs(kind, replicas, samples)
         columns[f"{kind} R{replicas}"] = metrics
     return columns
+
+
+async def measure_cpu(pid: int, operation: Operation, count: int, in_flight: int) -> float:
+    """Return a server's CPU time per call, in milliseconds."""
+    process = psutil.Process(pid)
+    before = process.cpu_times()
+    await measure_throughput(operation, count, in_flight)
+    after = process.cpu_times()
+    return 1000 * (after.user + after.system - before.user - before.system) / count
+
+
+async def measure_with_watchers(kind: str, watchers: int, samples: int) -> Metrics:
+    """Measure the cost of requests that concern none of the bucket's watchers."""
+    with run_servers(kind, 1) as cluster:
+        url, pid = create_bucket(cluster, "b"), cluster.running["n1"].pid
+
+        async def connect_and_put(_: int) -> None:
+            async with await nats.connect(url) as client:
+                await client.jetstream(timeout=TIMEOUT_S).publish("$KV.b.k0", VALUE)
+
+        async with await nats.connect(url) as client:
+            kv = await client.jetstream(timeout=TIMEOUT_S).key_value("b")
+            for number in range(watchers):
+                await kv.watch(f"w{number}")
+            put, _ = bind_operations(kv)
+            return {
+                "CPU time per connection (ms)": await measure_cpu(pid, connect_and_put, samples, 1),
+                "CPU time per new key (ms)": await measure_cpu(pid, put, 10 * samples, IN_FLIGHT),
+            }
+
+
+async def compare_watcher_counts(samples: int, rounds: int) -> dict[str, Metrics]:
+    """Measure both kinds of server with few and many watchers, in alternating rounds."""
+    runs = defaultdict(list)
+    for _, count, kind in product(range(rounds), WATCHER_COUNTS, KINDS):
+        runs[f"{kind}, {count}"].append(await measure_with_watchers(kind, count, samples))
+    return {heading: compute_medians(metrics) for heading, metrics in runs.items()}
 
 
 def measure_restart(cluster: ConfiguredCluster, buckets: Sequence[str]) -> float:
