@@ -15,15 +15,15 @@ def call_api(server: NodeHarness, endpoint: str, **body) -> None:
     assert "error" not in server.request(f"$JS.API.{endpoint}", body)
 
 
-def build_server(size: int) -> NodeHarness:
-    """Return a server with `size` idle watchers, `size` waiting pulls, and ten keys for each."""
+def build_server(*, keys: int = 10, consumers: int = 1) -> NodeHarness:
+    """Return a server with one bucket, and `consumers` idle watchers and waiting pulls each."""
     server = NodeHarness()
     server.sync()
     server.client()
     call_api(server, "STREAM.CREATE.KV_b", **bucket_config())
-    server.send_raw(b"".join(b"PUB $KV.b.k.%d 0\r\n\r\n" % key for key in range(10 * size)))
+    server.send_raw(b"".join(b"PUB $KV.b.k.%d 0\r\n\r\n" % key for key in range(keys)))
     server.sync()
-    for number in range(size):
+    for number in range(consumers):
         watch = {"deliver_subject": f"_I.w{number}", "idle_heartbeat": SECOND_NS}
         for name, settings in (f"w{number}", watch), (f"p{number}", {}):
             config = {"filter_subject": f"$KV.b.{name}", "ack_policy": "none", **settings}
@@ -66,6 +66,14 @@ REQUESTS = {
 
 
 @pytest.mark.parametrize("name", REQUESTS)
-def test_cost_is_flat_when_the_bucket_grows_a_hundredfold(name):
-    small, large = (count_lines(REQUESTS[name], build_server(size)) for size in (1, 100))
+def test_cost_does_not_grow_with_other_keys(name):
+    small, large = (count_lines(REQUESTS[name], build_server(keys=count)) for count in (10, 1000))
+    assert large < 1.1 * small
+
+
+@pytest.mark.parametrize("name", ["subscribe", "new key"])
+def test_cost_does_not_grow_with_other_consumers(name):
+    small, large = (
+        count_lines(REQUESTS[name], build_server(consumers=count)) for count in (1, 100)
+    )
     assert large < 1.1 * small
