@@ -370,6 +370,14 @@ class BaseCluster(ABC):
         """
         self._raise_no_trace("raft_states", bucket, since)
 
+    def trace_text(self) -> str:
+        """Return what each simulated server received, fsynced and sent, one event per line.
+
+        Example:
+            >>> cluster.trace_text().splitlines()[-3:]
+        """
+        self._raise_no_trace("trace_text")
+
     def _raise_no_trace(self, method: str, *_arguments: object) -> NoReturn:
         raise NotSupportedError(
             f"{method}() reads the simulator's trace, which this cluster ({self.backend}) does not "

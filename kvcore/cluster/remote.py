@@ -14,9 +14,9 @@ from nats.aio.client import Client
 
 from kvcore.cluster import terminal
 from kvcore.cluster.base import BaseCluster, ServerCard
-from kvcore.cluster.client_trace import ClientTrace
 from kvcore.cluster.credentials import split_login
 from kvcore.cluster.notebook import SHELL, current_scope
+from kvcore.cluster.recording_client import RecordingClient
 from kvcore.sim.errors import NotSupportedError
 from kvcore.sim.runtime.coroutine_stack import report_client_error
 from kvcore.sim.runtime.loop import VirtualLoop
@@ -34,7 +34,6 @@ class RealCluster(BaseCluster):
     def __init__(self, *, auxiliary: bool = False) -> None:
         super().__init__()
         self.is_closed = False
-        self._client_trace = ClientTrace()
         self._scope = current_scope()
         if not auxiliary:
             self._scope.check_can_open(is_simulated=False)
@@ -51,17 +50,13 @@ class RealCluster(BaseCluster):
             )
         self._loop = loop
         self.login = {name: options[name] for name in _LOGIN_OPTIONS if name in options}
-        client = self._client_trace.create_client(self._operations)
+        client = RecordingClient(self._operations)
         servers = options.pop("servers", self.urls)
         urls, login = split_login([servers] if isinstance(servers, str) else servers)
         defaults = {"error_cb": _on_client_error, **login}
         await client.connect(urls if login else servers, **defaults | options)
         self._clients.append(client)
         return client
-
-    def trace_text(self) -> str:
-        """Return the traffic of this cluster's clients, in the simulator's trace format."""
-        return self._client_trace.text()
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> Any:
         """Schedule a coroutine on the kernel's event loop, and return its task or future."""

@@ -92,7 +92,7 @@ def test_operations_and_entries_agree_on_every_backend(backend, direct):
 def test_real_servers_have_no_trace():
     async def main():
         cluster = Cluster.nats("nats://127.0.0.1:1")
-        for read in (cluster.messages, lambda: cluster.raft_states("b")):
+        for read in (cluster.messages, cluster.trace_text, lambda: cluster.raft_states("b")):
             with pytest.raises(NotSupportedError, match=r"Use Cluster.sim\(\)"):
                 read()
 

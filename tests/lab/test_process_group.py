@@ -5,7 +5,6 @@ import json
 import subprocess
 import sys
 from contextlib import closing, suppress
-from urllib.parse import urlsplit
 
 import nats
 import psutil
@@ -65,12 +64,6 @@ def test_other_users_can_neither_connect_nor_read_the_secrets(backend):
             command_line = " ".join(psutil.Process(member.pid).cmdline())
             for block in (settings, settings["cluster"]):
                 assert block["authorization"]["password"] not in command_line
-
-
-def test_trace_omits_the_password(three):
-    run(three, three.connect)
-    assert '"pass": "..."' in three.trace_text().replace("\\", "")
-    assert urlsplit(three.urls[0]).password not in three.trace_text()
 
 
 def test_flags_cannot_replace_the_generated_credentials():
