@@ -224,26 +224,12 @@ class ModelEvent(NamedTuple):
     subject: int = -1
 
 
-def check_model(
-    *,
-    servers: int = 3,
-    spares: int = 0,
-    rules: Rules | Mapping[str, Rules] = PAPER,
-    bounds: Bounds = Bounds(),
-    driver: DriverModel = DriverModel(),
-    start: tuple[str, ...] = (),
-) -> SearchResult:
-    """Search all executions within `bounds` for a violation of Raft's safety properties.
-
-    `rules` applies to all servers, or maps server names ("a", "b", …) to rules. The search begins
-    after the script `start` (see `ModelChecker.play`), whose events a counterexample includes.
-    `spares` is the number of extra servers that membership changes may add.
-    """
-    return ModelChecker(servers, rules, bounds, driver, spares).search(start)
-
-
 class ModelChecker:
-    """A model-checking search over servers named "a", "b" and so on; see `check_model`."""
+    """A model-checking search over servers named "a", "b" and so on.
+
+    `rules` applies to all servers, or maps server names to rules. `spares` is the number of extra
+    servers that membership changes may add.
+    """
 
     def __init__(
         self,

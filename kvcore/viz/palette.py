@@ -15,9 +15,6 @@ from kvcore.structs import FrozenStruct
 
 Use: TypeAlias = Literal["text", "graphic", "ground", "fill"]
 
-TEXT_CONTRAST = 4.5
-GRAPHIC_CONTRAST = 3.0
-
 
 class Token(FrozenStruct):
     """A named color. `use` determines the required contrast ratio."""
@@ -63,27 +60,9 @@ _SANS = 'system-ui,"Segoe UI","Helvetica Neue","DejaVu Sans",Arial,sans-serif'
 _MONO = 'ui-monospace,"DejaVu Sans Mono",Menlo,Consolas,monospace'
 
 
-def named(name: str) -> Token:
-    """Return the color token with this name."""
-    return next(token for token in TOKENS if token.name == name)
-
-
 def get_term_tint(term: int | None) -> str:
     """Return the CSS class that fills a log entry of this term; `logs.js` does the same."""
     return f"term{(term - 1) % len(_TERM_TINTS) + 1}" if term else "boxed"
-
-
-def contrast(first: str, second: str) -> float:
-    """Return the WCAG 2 contrast ratio of two colors, from 1 to 21."""
-    luminances = sorted((_compute_luminance(first), _compute_luminance(second)), reverse=True)
-    return (luminances[0] + 0.05) / (luminances[1] + 0.05)
-
-
-def _compute_luminance(color: str) -> float:
-    channels = [int(color[offset : offset + 2], 16) / 255 for offset in (1, 3, 5)]
-    low = 0.04045
-    linear = [c / 12.92 if c <= low else ((c + 0.055) / 1.055) ** 2.4 for c in channels]
-    return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2]
 
 
 def format_color_variables() -> str:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvcore.viz.palette import named
+from tests.support.colors import named
 from tests.support.wait import PAGE_S
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]  # one JupyterLab

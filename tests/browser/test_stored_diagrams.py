@@ -8,7 +8,7 @@ import pytest
 from PIL import Image, ImageColor
 
 from kvcore.viz import TimelineCall, call_diagram
-from kvcore.viz.palette import named
+from tests.support.colors import named
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
 

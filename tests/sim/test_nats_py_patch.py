@@ -10,11 +10,18 @@ from pathlib import Path
 import nats
 import pytest
 
-from kvcore.sim.runtime.nats_py_patch import PATCHED_NAMES, UNPATCHED_NAMES, ClientPatch
+from kvcore.sim.runtime.nats_py_patch import PATCHED_NAMES, ClientPatch
 from kvcore.sim.simulation import Simulation
 
 SOURCES = ("time", "random", "secrets", "datetime", "uuid", "sys")
 NOT_SIMULATED = ("nats.micro",)
+UNPATCHED_NAMES = {
+    ("nats.nuid", "Random"): "seeded from randbelow, which is replaced",
+    ("nats.aio.subscription", "uuid4"): "the key of an internal dict",
+    ("nats.aio.msg", "datetime"): "only converts times that the server sent",
+    ("nats.js.api", "datetime"): "only converts times that the server sent",
+    ("nats.js.object_store", "timezone"): "a constant",
+}
 
 
 def names_in(module: str, source: str) -> set[tuple[str, str]]:

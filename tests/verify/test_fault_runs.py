@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from kvcore import limits
-from kvcore.sim.faults.nemesis import PARTIAL_FAULTS, read_faults
+from kvcore.sim.faults.nemesis import read_faults
 from kvcore.sim.faults.workload import WorkloadConfig
 from kvcore.verify.fault_run import FaultRunConfig
 from tests.support.seeds import seeds
@@ -30,6 +30,7 @@ POWER_CUTS = FaultRunConfig(
     is_aimed=True,
     calm=0.05,
 )
+PARTIAL_FAULTS = {"one-way-cut": 1, "bridge": 2, "ring": 2, "slow-links": 2, "slow-disk": 2}
 PARTIAL_FAILURES = FaultRunConfig(
     servers=5, replicas=5, work=WORK, faults=PARTIAL_FAULTS, count=4, duration_range=(0.5, 3.0)
 )

@@ -9,7 +9,8 @@ from kvcore.verify.invariants import (
     LEADER_COMPLETENESS,
     STATE_MACHINE_SAFETY,
 )
-from kvcore.verify.model_checker import FIGURE_8, Bounds, DriverModel, check_model
+from kvcore.verify.model_checker import FIGURE_8, Bounds, DriverModel
+from tests.support.model_search import check_model
 from tests.support.wrong_rules import (
     always_truncates,
     commits_any_term,

@@ -11,7 +11,8 @@ from kvcore.raft import election, reads
 from kvcore.raft.progress import Progress
 from kvcore.raft.rules import PAPER
 from kvcore.verify.invariants import LEADER_COMPLETENESS
-from kvcore.verify.model_checker import Bounds, DriverModel, ModelChecker, check_model
+from kvcore.verify.model_checker import Bounds, DriverModel, ModelChecker
+from tests.support.model_search import check_model
 
 CHUNKED = DriverModel(chunks=2)
 BULK = DriverModel(chunks=2, append_bytes=1000)

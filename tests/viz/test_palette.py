@@ -2,15 +2,8 @@ import re
 
 import pytest
 
-from kvcore.viz.palette import (
-    GRAPHIC_CONTRAST,
-    TEXT_CONTRAST,
-    TOKENS,
-    contrast,
-    get_term_tint,
-    named,
-    stylesheet,
-)
+from kvcore.viz.palette import TOKENS, get_term_tint, stylesheet
+from tests.support.colors import GRAPHIC_CONTRAST, TEXT_CONTRAST, contrast, named
 
 
 def carriers(use):

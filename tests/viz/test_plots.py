@@ -6,7 +6,7 @@ from io import BytesIO
 import pytest
 
 from kvcore.lab import show_plot
-from kvcore.viz.palette import GRAPHIC_CONTRAST, contrast
+from tests.support.colors import GRAPHIC_CONTRAST, contrast
 
 
 @pytest.fixture

@@ -139,13 +139,6 @@ OPERATIONAL_FAULTS: Mapping[FaultName, int] = {  # events in the life of a long-
     "edit": 3,
     "new-disk": 1,
 }
-PARTIAL_FAULTS: Mapping[FaultName, int] = {  # partial partitions and slowdowns
-    "one-way-cut": 1,
-    "bridge": 2,
-    "ring": 2,
-    "slow-links": 2,
-    "slow-disk": 2,
-}
 _STOPS_LEADER: tuple[FaultName, ...] = ("crash", "power-cut", "isolate", "step-down")
 DATA_LOSS: tuple[FaultName, ...] = ("new-disk", "cold-start", "damage-file")
 _WRONG_STORES = ("swap-stores", "reuse-store", "stray-store")

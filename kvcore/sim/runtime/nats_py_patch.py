@@ -5,8 +5,8 @@ simulation is open. Code on a virtual loop gets that loop's clock and seeded gen
 code gets the real ones. Otherwise, inboxes and request timestamps would differ between runs, and a
 reconnect would wait on a clock that the simulation does not advance.
 
-`PATCHED_NAMES` lists the replaced names, and `UNPATCHED_NAMES` the others, with the reason. A test
-scans the installed nats-py for uses that are in neither. `nats.micro` (services) is not patched.
+`PATCHED_NAMES` lists the replaced names. A test scans the installed nats-py for any that are
+missing. `nats.micro` (services) is not patched.
 """
 
 import datetime as dt
@@ -86,14 +86,6 @@ PATCHED_NAMES: dict[tuple[str, str], Any] = {
     ("nats.nuid", "MaxInt"): 2**63 - 1,  # sys.maxsize, which is smaller in a browser
     ("nats.nuid", "randbelow"): _randbelow,
     ("nats.nuid", "token_bytes"): _token_bytes,
-}
-
-UNPATCHED_NAMES: dict[tuple[str, str], str] = {
-    ("nats.nuid", "Random"): "seeded from randbelow, which is replaced",
-    ("nats.aio.subscription", "uuid4"): "the key of an internal dict",
-    ("nats.aio.msg", "datetime"): "only converts times that the server sent",
-    ("nats.js.api", "datetime"): "only converts times that the server sent",
-    ("nats.js.object_store", "timezone"): "a constant",
 }
 
 
