@@ -42,10 +42,6 @@ class Headers(FrozenStruct):
                 return value
         return None
 
-    def get_all(self, key: str) -> tuple[str, ...]:
-        """Return all values of a case-sensitive key, in order."""
-        return tuple(value for name, value in self.pairs if name == key)
-
 
 def encode(pairs: Iterable[tuple[str, str]], status: str = "", description: str = "") -> bytes:
     """Encode a header block. Line breaks are forbidden, since they would inject headers."""

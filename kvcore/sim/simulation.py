@@ -631,13 +631,6 @@ class Simulation:
         self._journal_call("mount_disk", name, source)
         host.note("mount-disk", source=source if isinstance(source, str) else "a copy")
 
-    def flip_bit(self, name: str | None, file: str, offset: int, mask: int = 0x01) -> None:
-        """Corrupt one byte of a file. The server detects this when it next reads the file."""
-        host = self.host(name)
-        self._journal_call("flip_bit", host.name, file, offset, mask)
-        host.note("bit-flip", file=file, offset=offset)
-        host.disk.damage(file, offset, mask)
-
     def damage_file(self, name: str, seed: int) -> None:
         """Truncate, zero, corrupt or delete a random file of a server that is down."""
         self._journal_call("damage_file", name, seed)

@@ -171,8 +171,6 @@ class FaultRunResult(Struct):
     log: Sequence[BucketEntry] = ()
     leaders: int = 0  # the number of elections won in the bucket's group
     violations: list[HistoryViolation] = []
-    leader_after: float | None = None  # seconds from healing until a leader existed, if ever
-    converged_after: float | None = None  # seconds until the replicas converged
     simulation: Simulation | None = None  # the finished simulation; `player(outcome)` replays it
     error_seconds: float | None = None  # virtual time of the first uncaught error
 
@@ -239,7 +237,6 @@ class InvariantObserver:
 
     def __init__(self) -> None:
         self.violation: InvariantViolated | None = None
-        self.checks = 0
         self._invariants = defaultdict[int, Invariants](Invariants)  # by group id
         self._seen: dict[tuple[int, str], State] = {}  # by group id and server
 
@@ -249,7 +246,6 @@ class InvariantObserver:
             return
         if not host.has_own_disk:
             return  # its logs have another history; any damage shows on the other servers
-        self.checks += 1
         try:
             for group in host.node.groups.values():
                 state = group.raft.state
@@ -439,10 +435,7 @@ def _choose_faults(rng: Random, config: FaultRunConfig, seed: int) -> Sequence[F
 
 
 async def _wait_for_leader(simulation: Simulation, group: str, outcome: FaultRunResult) -> None:
-    healed = simulation.elapsed
-    if await _wait_until(lambda: simulation.leader(group) != "", _LEADER_SECONDS):
-        outcome.leader_after = (simulation.elapsed - healed) / SECOND_NS
-    else:
+    if not await _wait_until(lambda: simulation.leader(group) != "", _LEADER_SECONDS):
         text = f"no leader within {_LEADER_SECONDS:g} s of the heal"
         outcome.violations.append(HistoryViolation("liveness", text))
 
@@ -476,8 +469,6 @@ async def _check_servers_respond(
 async def _wait_for_convergence(
     simulation: Simulation, group: str, config: FaultRunConfig, outcome: FaultRunResult
 ) -> None:
-    stopped = simulation.elapsed
-
     def is_equal() -> bool:
         logs = _read_replica_logs(simulation, group)
         applied = [view.applied for view in simulation.views(group)]
@@ -488,9 +479,7 @@ async def _wait_for_convergence(
             and all(log == next(iter(logs.values())) for log in logs.values())
         )
 
-    if await _wait_until(is_equal, _CONVERGENCE_SECONDS):
-        outcome.converged_after = (simulation.elapsed - stopped) / SECOND_NS
-    else:
+    if not await _wait_until(is_equal, _CONVERGENCE_SECONDS):
         text = (
             f"replicas differ {_CONVERGENCE_SECONDS:g} s after the heal: {simulation.views(group)}"
         )

@@ -103,7 +103,6 @@ OTHERS = (
     b"GET / HTTP/1.1",
     b"\x16\x03\x01",
 )
-MAX_PIECES = 4
 
 
 class Generator:
@@ -144,7 +143,7 @@ class Generator:
         return b"HPUB %s%s %d %d\r\n%s%s\r\n" % (subject, reply, *sizes, header, body)
 
     def cut(self, data: bytes) -> list[bytes]:
-        """Split the data into at most `MAX_PIECES` non-empty chunks."""
+        """Split the data into at most four non-empty chunks."""
         places = sorted(self.random.randint(0, len(data)) for _ in range(self.random.randint(0, 3)))
         pieces = [data[a:b] for a, b in zip([0, *places], [*places, len(data)], strict=True)]
         return [piece for piece in pieces if piece]

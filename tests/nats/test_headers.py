@@ -18,7 +18,6 @@ def test_parse_preserves_order_case_and_trailing_space() -> None:
     assert headers.get("A") == "1"
     assert headers.get("a") == "2 "
     assert headers.get("nats-msg-id") is None
-    assert headers.get_all("A") == ("1", "3")
 
 
 def test_parse_reads_status_code_and_description() -> None:

@@ -87,7 +87,7 @@ def test_bit_flip_is_detected_without_data_loss(place):
             simulation.crash(name)
             disk = simulation.host(name).disk
             file = max(disk.names(), key=lambda each: len(disk.read(each)))
-            simulation.flip_bit(name, file, int(len(disk.read(file).rstrip(b"\0")) * place))
+            disk.damage(file, int(len(disk.read(file).rstrip(b"\0")) * place))
             with pytest.raises(StorageError):
                 simulation.restart(name)
             assert simulation.host(name).state is HostState.CRASHED
