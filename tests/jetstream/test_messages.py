@@ -1,5 +1,6 @@
 """The message index, compared with a linear scan of a list."""
 
+from itertools import chain
 from unittest.mock import patch
 
 import pytest
@@ -81,9 +82,11 @@ def test_index_queries_agree_with_linear_scan(script, patterns, at):
     found = [(seq, subject) for seq, subject, _ in model if matches_any(patterns, subject)]
     assert messages.sequences(patterns, at) == [seq for seq, _ in found if seq >= at]
     assert messages.next_seq(patterns, at) == min((s for s, _ in found if s >= at), default=0)
-    assert messages.last_per_subject(patterns) == sorted({sub: s for s, sub in found}.values())
+    assert list(chain(*messages.walk_newest(patterns))) == sorted(
+        {sub: s for s, sub in found}.values()
+    )
     until = {subject: seq for seq, subject in found if seq <= at}
-    assert messages.last_per_subject(patterns, at) == sorted(until.values())
+    assert list(chain(*messages.walk_newest(patterns, at))) == sorted(until.values())
     totals: dict[str, int] = {}
     for _, subject in found:
         totals[subject] = totals.get(subject, 0) + 1

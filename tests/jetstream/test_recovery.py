@@ -79,7 +79,7 @@ def snapshot(stream: Stream) -> list[object]:
         stream.messages.list_deleted(100),
         [stream.messages.get(seq) for seq in seqs],
         stream.messages.count_by_subject(),
-        stream.messages.last_per_subject(),
+        [seq for chunk in stream.messages.walk_newest() for seq in chunk],
         stream._recent_ids._sequence_of,
         stream._expiry._due_at,
         stream._expiry._never,
