@@ -24,12 +24,12 @@ def test_page_shows_rollout_progress(chromium, screenshots, tmp_path):
         page.set_default_timeout(PAGE_S * 1000)
         page.goto(example.url)
         page.get_by_role("button", name="a good configuration").press("Enter")
-        said = page.get_by_role("status")
-        said.filter(has_text="v2 is being rolled out.").wait_for()
+        status = page.get_by_role("status")
+        status.filter(has_text="v2 is being rolled out.").wait_for()
         page.get_by_role("img", name="Which service runs which version").filter(
             has_text="v2 for 50 %"
         ).wait_for()
-        said.filter(has_text="v2: done.").wait_for()
+        status.filter(has_text="v2: done.").wait_for()
         page.get_by_text("Show as a table").click()
         expect(page.get_by_role("cell", name="v2 for all")).to_be_visible()
         page.screenshot(path=screenshots / "fleet.png")

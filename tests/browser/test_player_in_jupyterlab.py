@@ -87,8 +87,8 @@ def test_time_slider_matches_python_state(lab):
         lab.page.mouse.move(box["x"] + part * box["width"], middle)
         count = slider.get_attribute("data-count")
         cells = shown.locator(".twin td, .twin tbody th").all_inner_texts()
-        said = lab.run(STATE_AT.format(count=count))
-        assert "|".join(cells) == said.strip()
+        kernel_state = lab.run(STATE_AT.format(count=count))
+        assert "|".join(cells) == kernel_state.strip()
     lab.page.mouse.up()
     assert lab.errors() == []
 

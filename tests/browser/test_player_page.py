@@ -216,12 +216,12 @@ def test_discarded_view_does_not_unsubscribe_next_view(page, run):
 
     The kernel counts views: each sends "read" once the cell ends, and "leave" when it is removed.
     """
-    said = page.evaluate(
+    commands = page.evaluate(
         """async ([code, part]) => {
             const file = URL.createObjectURL(new Blob([code], {type: "text/javascript"}));
             const view = (await import(file)).default;
-            const said = [];
-            const model = {get: () => part, on() {}, off() {}, send: (each) => said.push(each.do)};
+            const commands = [];
+            const model = {get: () => part, on() {}, off() {}, send: (m) => commands.push(m.do)};
             const notebook = document.createElement("div");
             notebook.className = "jp-NotebookPanel";
             notebook.innerHTML = "<div class=jp-InputPrompt>[*]:</div><div></div>";
@@ -229,10 +229,10 @@ def test_discarded_view_does_not_unsubscribe_next_view(page, run):
             render()();
             const leave = render();
             notebook.firstChild.textContent = "[1]:";
-            while (!said.length) await new Promise((done) => setTimeout(done, 10));
+            while (!commands.length) await new Promise((done) => setTimeout(done, 10));
             leave();
-            return said;
+            return commands;
         }""",
         [bundle_scripts(), run[0].part()],
     )
-    assert said == ["read", "leave"]
+    assert commands == ["read", "leave"]

@@ -35,8 +35,8 @@ def cut_and_check(tmp_path: Path, engine: str, *flags: str, cuts: int) -> tuple[
         lost.append(truncate_unsynced(store, report, rng))
         os.truncate(report, 0)
 
-    told = ("--engine", engine, "--synced-file", str(report), *flags)
-    model = kill_and_check("kvcore", store, cuts, flags=told, end=cut)
+    server_flags = ("--engine", engine, "--synced-file", str(report), *flags)
+    model = kill_and_check("kvcore", store, cuts, flags=server_flags, end=cut)
     return model, sum(lost)
 
 
@@ -73,11 +73,11 @@ def test_log_is_truncated_between_synced_length_and_end(tmp_path: Path) -> None:
     (tmp_path / "store" / "rocksdb" / "db").mkdir(parents=True)
     seen: dict[str, set[int]] = {name: set() for name in logs}
     report = tmp_path / "report"
-    told = SyncReport(report)
-    told.record_sync("log.00000002", 10**6)
-    told.replace("rocksdb/", {"db/000009.log": 10**6})
-    told.replace("rocksdb/", {"db/000012.log": 20})
-    told.record_sync("log.00000003", 50)
+    sync_report = SyncReport(report)
+    sync_report.record_sync("log.00000002", 10**6)
+    sync_report.replace("rocksdb/", {"db/000009.log": 10**6})
+    sync_report.replace("rocksdb/", {"db/000012.log": 20})
+    sync_report.record_sync("log.00000003", 50)
     for seed in range(300):
         for name in (*logs, *kept):
             (tmp_path / "store" / name).write_bytes(b"x" * 60)

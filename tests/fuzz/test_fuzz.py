@@ -124,13 +124,13 @@ def collect_replies(kind: str, strings: list[list[bytes]]) -> list[bytes]:
     return answers
 
 
-REPEATS = re.compile(rb"(?P<said>-ERR 'Invalid Publish Subject'\r\n)(?:(?P=said))+")
+REPEATS = re.compile(rb"(?P<error>-ERR 'Invalid Publish Subject'\r\n)(?:(?P=error))+")
 LINE_END_INSIDE = re.compile(rb"H?PUB[ \t]+(?:\n|[^\n]*\r[^\n])", re.IGNORECASE)
 
 
 def repeated_error(_string: bytes, ours: bytes, theirs: bytes) -> bool:
     """Return whether the replies differ only in repetitions of one error."""
-    return REPEATS.sub(rb"\g<said>", ours) == REPEATS.sub(rb"\g<said>", theirs)
+    return REPEATS.sub(rb"\g<error>", ours) == REPEATS.sub(rb"\g<error>", theirs)
 
 
 def line_end_inside(string: bytes, ours: bytes, theirs: bytes) -> bool:

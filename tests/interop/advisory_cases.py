@@ -58,7 +58,7 @@ class AdvisoryCollector:
         # nats-server audits an API call after its reply, so the next call's audit can come first.
         normalized.sort(key=lambda event: (event["on"], event.get("subject", "")))
         self.events.clear()
-        self.talk.r.note(f"{call} is told", normalized)
+        self.talk.r.note(f"{call}: published events", normalized)
 
 
 def _normalize_event(message: Msg) -> dict:

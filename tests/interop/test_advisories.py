@@ -26,11 +26,13 @@ ALLOWED = (
     Allowed(
         "", r"(.*\.)?(created|ts|first_ts|last_ts|last_active|time|pause_remaining)", "a moment"
     ),
-    Allowed("is told", r".*\.(timestamp|start|ack_time)", "a moment"),
+    Allowed("published events", r".*\.(timestamp|start|ack_time)", "a moment"),
     Allowed("", r"(.*\.)?metadata\._nats\.ver", "kvcore reports the version of its features"),
     Allowed("", r"(.*\.)?metadata\._nats\.level", "kvcore has the JetStream API of level 1"),
     Allowed("that_ends.*short pause", r"(.*\.)?pause_until", "two seconds from now"),
-    Allowed("is told", r".*\.client\.host", "the simulator's clients have names for addresses"),
+    Allowed(
+        "published events", r".*\.client\.host", "the simulator's clients have names for addresses"
+    ),
 )
 
 

@@ -68,9 +68,9 @@ STRICTER = {
 }
 
 
-def options(**said: object) -> str:
+def options(**overrides: object) -> str:
     base = {"verbose": False, "pedantic": False, "headers": True, "no_responders": True}
-    return json.dumps({**base, **said})
+    return json.dumps({**base, **overrides})
 
 
 def exchange(wire: RawClient, data: str) -> list[str]:
@@ -132,8 +132,8 @@ def test_enforces_subscribe_and_queue_permissions(guarded: ServerUnderTest, word
     expected_reply = [f"-ERR 'Permissions Violation for Subscription to \"{subject}\"{using}'"]
     stricter = guarded.kind == "kvcore" and f"SUB {words}" in STRICTER
     with log_in(guarded, "bob") as bob:
-        said = exchange(bob, f"SUB {words} 1\r\n")
-        assert said == ([] if words in MAY_SUBSCRIBE and not stricter else expected_reply)
+        replies = exchange(bob, f"SUB {words} 1\r\n")
+        assert replies == ([] if words in MAY_SUBSCRIBE and not stricter else expected_reply)
 
 
 def test_wildcard_subscription_skips_denied_subjects(guarded: ServerUnderTest) -> None:

@@ -75,8 +75,8 @@ def test_rejects_zero_servers(monkeypatch):
 def test_subprocesses_cache_bytecode(monkeypatch):
     monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")
     show = [sys.executable, "-c", "import sys, kvcore; print(sys.dont_write_bytecode)"]
-    said = subprocess.run(show, env=environment(), cwd="/", capture_output=True, check=True)
-    assert said.stdout == b"False\n"
+    result = subprocess.run(show, env=environment(), cwd="/", capture_output=True, check=True)
+    assert result.stdout == b"False\n"
 
 
 def test_opening_second_cluster_closes_first():

@@ -200,14 +200,14 @@ def test_entries_lost_in_power_cut_appear_truncated():
         await cluster.power_cut(hurt)
         await cluster.restart(hurt)
         real = next(each for each in cluster.views("b") if each.server == hurt)
-        told = next(each for each in group_logs(cluster, "b") if each.name == hurt)
-        return real, told
+        drawn = next(each for each in group_logs(cluster, "b") if each.name == hurt)
+        return real, drawn
 
-    real, told = run_isolated(script, seed=1, servers=3, sync="never")
+    real, drawn = run_isolated(script, seed=1, servers=3, sync="never")
     there = [(place.index, place.term) for place in real.log]
-    assert [(e.index, e.term) for e in told.entries if e.index >= there[0][0]] == there
-    assert told.removal_label == "lost"
-    assert real.last_index < told.truncated[-1].index
+    assert [(e.index, e.term) for e in drawn.entries if e.index >= there[0][0]] == there
+    assert drawn.removal_label == "lost"
+    assert real.last_index < drawn.truncated[-1].index
 
 
 def test_overview_shows_crashed_server_and_client_connection():

@@ -145,9 +145,9 @@ def test_leader_confirms_leadership_before_read():
         events = EventReader(simulation).read()["events"]
     events = [each for each in events if each.get("group") == GROUP]
     asked = [each for each in events if each.get("label") == "still leader?"]
-    said = [each for each in events if "confirms that" in each.get("text", "")]
-    assert len(asked) == len(said) == 2
-    assert {each["from"] for each in said} == {each["to"] for each in asked}
+    confirmations = [each for each in events if "confirms that" in each.get("text", "")]
+    assert len(asked) == len(confirmations) == 2
+    assert {each["from"] for each in confirmations} == {each["to"] for each in asked}
 
 
 def test_incremental_reads_equal_full_read():
@@ -470,10 +470,10 @@ def test_shows_watcher_notifications_for_puts_and_deletes():
         simulation.run(main())
         reader = EventReader(simulation)
         reader.read()
-    told = [each for each in reader.recording.events if "notifies watcher" in each.text]
-    assert [each.label for each in told] == ["colour=blue", "colour ✕"]
-    assert {each.receiver for each in told} == {"screen"}
-    assert told[0].text.endswith("notifies watcher screen: colour=blue, revision 1")
+    notifications = [each for each in reader.recording.events if "notifies watcher" in each.text]
+    assert [each.label for each in notifications] == ["colour=blue", "colour ✕"]
+    assert {each.receiver for each in notifications} == {"screen"}
+    assert notifications[0].text.endswith("notifies watcher screen: colour=blue, revision 1")
 
 
 def test_rejected_vote_follows_its_request():

@@ -238,9 +238,9 @@ def test_an_error_in_a_coroutine_shows_the_learners_line():
 def test_trace_shows_learner_frames_and_locals():
     outcome = sandbox.run(lambda: outer([1, 2]), outer)
     assert outcome.line.endswith("return values[place]")
-    told = "\n".join(outcome.trace)
-    assert "return inner(values, 7)" in told
-    assert "values = [1, 2], place = 7" in told
+    trace = "\n".join(outcome.trace)
+    assert "return inner(values, 7)" in trace
+    assert "values = [1, 2], place = 7" in trace
     assert outcome.trace[-1] == "IndexError: list index out of range"
 
 

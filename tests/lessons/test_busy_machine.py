@@ -43,5 +43,5 @@ def test_solutions_pass_under_load(lesson: Path, tmp_path: Path) -> None:
     ran = notebook.run(nbformat.read(target, as_version=4), KVCOURSE_STRICT="1")
     outputs = [output for cell in ran.cells for output in cell.get("outputs", [])]
     assert [output.evalue for output in outputs if output.output_type == "error"] == []
-    said = notebook.join_outputs(outputs)
-    assert [task for task in solved if f"✓ PASS  {task}" not in said] == []
+    printed = notebook.join_outputs(outputs)
+    assert [task for task in solved if f"✓ PASS  {task}" not in printed] == []

@@ -31,15 +31,15 @@ def test_claims_and_lessons_cover_each_other():
 
 
 @pytest.mark.parametrize(
-    ("field", "value", "said"),
+    ("field", "value", "message"),
     [
         ("cells", [], "no lesson tries"),
         ("cells", ["00 cell-99"], "no cell that prints something: 00 cell-99"),
         ("cells", ["01 add"], "lesson 00 tries no claim"),
     ],
 )
-def test_detects_invalid_claims_list(field, value, said):
+def test_detects_invalid_claims_list(field, value, message):
     claims = copy.deepcopy(CLAIMS)
     (only,) = [each for each in claims if any(cell.startswith("00 ") for cell in each["cells"])]
     only[field] = value
-    assert any(said in fault for fault in faults(claims))
+    assert any(message in fault for fault in faults(claims))

@@ -61,10 +61,10 @@ def test_trace_reports_rebuild_after_truncating_applied_entry():
         return previous_index if log.term(previous_index) == previous_term else None
 
     verdict = grade("x3a", (overwrites,), [1]).verdict
-    told = [line.strip() for line in verdict.trace]
-    assert told[told.index("b truncates entry 4 of term 2") + 1].startswith("b discards its log")
-    assert "b truncates entry 1 of term 1" not in told  # discarded, not truncated
-    assert told[-4] == (
+    trace = [line.strip() for line in verdict.trace]
+    assert trace[trace.index("b truncates entry 4 of term 2") + 1].startswith("b discards its log")
+    assert "b truncates entry 1 of term 1" not in trace  # discarded, not truncated
+    assert trace[-4] == (
         "in the end: b can't vote until a leader restores its log, so no leader is elected"
     )
 

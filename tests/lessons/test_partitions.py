@@ -33,11 +33,11 @@ def test_only_commit_without_quorum_loses_acked_writes(seed):
     assert not try_rule(PAPER.advance_commit, seed).has_lost_writes
     guilty = try_rule(impatient, seed)
     assert guilty.has_lost_writes
-    told = "\n".join(guilty.events)
-    assert "n1 acks revision 2" in told
-    assert "n1 truncates its log from index 4" in told
-    assert "n1 rebuilds its replica, appends members, term 1, at index 1" in told
-    assert told.count("rebuilds its replica") == 1
+    events = "\n".join(guilty.events)
+    assert "n1 acks revision 2" in events
+    assert "n1 truncates its log from index 4" in events
+    assert "n1 rebuilds its replica, appends members, term 1, at index 1" in events
+    assert events.count("rebuilds its replica") == 1
 
 
 def test_entry_committed_by_later_leader_keeps_its_term():

@@ -36,6 +36,6 @@ def test_solved_lesson_passes_in_strict_mode(lesson, approach, tmp_path):
     assert [each for each in changed if ": yours" not in each] == []  # only `use` output differs
     assert len(changed) <= 1
     checks = [cell for cell in after.cells if "check(" in cell.source and "outputs" in cell]
-    said = "".join(join_outputs(cell.outputs) for cell in checks)
-    assert said.count("PASS") >= len(solved)
-    assert "NOT YET" not in said
+    output = "".join(join_outputs(cell.outputs) for cell in checks)
+    assert output.count("PASS") >= len(solved)
+    assert "NOT YET" not in output

@@ -60,9 +60,9 @@ def test_secrets_are_stable_private_and_readable_by_server(
         *(sys.executable, str(DOCKER / "secret.py"), str(servers), str(clients)),
         *("n1=4222", "n2=5"),
     ]
-    said = [subprocess.run(command, capture_output=True, check=True).stdout for _ in range(2)]
-    assert said[0] == said[1]
-    found = re.search(rb"nats://kvcore:([0-9a-f]{32})@127.0.0.1:4222,\S+:5\n", said[0])
+    outputs = [subprocess.run(command, capture_output=True, check=True).stdout for _ in range(2)]
+    assert outputs[0] == outputs[1]
+    found = re.search(rb"nats://kvcore:([0-9a-f]{32})@127.0.0.1:4222,\S+:5\n", outputs[0])
     assert found is not None
     password = found[1].decode()
     inside = ",".join(f"nats://kvcore:{password}@{name}:4222" for name in ("n1", "n2"))

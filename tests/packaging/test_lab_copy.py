@@ -66,8 +66,8 @@ def test_update_is_saved_next_to_edited_copy_and_reported_once(folders):
     copy_lessons(work, course)
     (work / "01_put_get.ipynb").write_text("my answer")
     (course / "01_put_get.ipynb").write_text("one, second edition")
-    (told,) = copy_lessons(work, course)
-    assert "01_put_get.new.ipynb" in told
+    (notice,) = copy_lessons(work, course)
+    assert "01_put_get.new.ipynb" in notice
     assert (work / "01_put_get.ipynb").read_text() == "my answer"
     assert (work / "01_put_get.new.ipynb").read_text() == "one, second edition"
     assert copy_lessons(work, course) == []
@@ -96,8 +96,8 @@ def test_an_updated_lesson_replaces_an_untouched_copy(folders):
     course, work = folders
     copy_lessons(work, course)
     (course / "01_put_get.ipynb").write_text("one, second edition")
-    (told,) = copy_lessons(work, course)
-    assert "updated" in told
+    (notice,) = copy_lessons(work, course)
+    assert "updated" in notice
     assert (work / "01_put_get.ipynb").read_text() == "one, second edition"
 
 
@@ -115,8 +115,8 @@ def test_full_disk_preserves_old_copy_until_next_update(folders, monkeypatch):
         with pytest.raises(OSError, match="No space"):
             copy_lessons(work, course)
     assert (work / "01_put_get.ipynb").read_text() == "one"
-    (told,) = copy_lessons(work, course)
-    assert "updated" in told
+    (notice,) = copy_lessons(work, course)
+    assert "updated" in notice
     assert not list(work.glob("*.part"))
 
 
@@ -124,8 +124,8 @@ def test_lesson_that_a_failed_save_emptied_is_left_for_jupyter_to_recover(folder
     course, work = folders
     copy_lessons(work, course)
     (work / "01_put_get.ipynb").write_text("")
-    (told,) = copy_lessons(work, course)
-    assert told.endswith("--fresh 01")
+    (notice,) = copy_lessons(work, course)
+    assert notice.endswith("--fresh 01")
     assert (work / "01_put_get.ipynb").read_text() == ""
 
 
@@ -144,8 +144,8 @@ def test_deleted_lesson_is_restored(folders):
     assert (work / "01_put_get.ipynb").read_text() == "one"
 
 
-def notebook(said: str, **metadata: str) -> str:
-    cell = {"cell_type": "markdown", "source": said, "metadata": {}}
+def notebook(source: str, **metadata: str) -> str:
+    cell = {"cell_type": "markdown", "source": source, "metadata": {}}
     return json.dumps({"cells": [cell], "metadata": metadata, "nbformat": 4, "nbformat_minor": 5})
 
 
@@ -155,8 +155,8 @@ def test_a_lesson_that_was_only_opened_counts_as_unchanged(folders):
     copy_lessons(work, course)
     (work / "01_put_get.ipynb").write_text(notebook("old", kernel="Python 3.11.7"))
     (course / "01_put_get.ipynb").write_text(notebook("new"))
-    told = copy_lessons(work, course)
-    assert len(told) == 1
+    notices = copy_lessons(work, course)
+    assert len(notices) == 1
     assert json.loads((work / "01_put_get.ipynb").read_text()) == json.loads(notebook("new"))
 
 
@@ -189,5 +189,5 @@ def test_outputs_are_stripped_and_do_not_count_as_edits(folders):
     shutil.copyfile(course / "00_start_here.ipynb", work / "00_start_here.ipynb")  # as if run
     cell.source = "2 + 2"
     nbformat.write(nbformat.v4.new_notebook(cells=[cell]), course / "00_start_here.ipynb")
-    (told,) = copy_lessons(work, course)
-    assert "updated" in told
+    (notice,) = copy_lessons(work, course)
+    assert "updated" in notice

@@ -42,10 +42,10 @@ def test_referenced_files_and_make_targets_exist(page):
 def test_the_snippet_runs_in_a_notebook():
     kernel = Kernel()
     try:
-        said = kernel.run(SNIPPET)
+        result = kernel.run(SNIPPET)
     finally:
         kernel.stop()
-    assert (said.error, said.stdout) == ("", "b'blue'\n")
+    assert (result.error, result.stdout) == ("", "b'blue'\n")
 
 
 def test_snippet_runs_as_script(tmp_path):

@@ -143,12 +143,12 @@ def test_auth_shows_no_secret_in_info_log_trace_or_reports(tmp_path: Path) -> No
     with running("kvcore", "-DV", config=text) as server:
         with RawClient(server.port) as unauthenticated:
             unauthenticated.send(b'CONNECT {"user":"me","pass":"hush-given","auth_token":""}\r\n')
-            told = [str(unauthenticated.frame()), str(unauthenticated.frame())]
+            replies = [str(unauthenticated.frame()), str(unauthenticated.frame())]
         with RawClient(server.port, '{"verbose":false,"user":"me","pass":"hush-user"}') as known:
-            told.append(str(known.request("$SYS.REQ.SERVER.PING")))
-            told.append(str(known.request("$JS.API.INFO")))
+            replies.append(str(known.request("$SYS.REQ.SERVER.PING")))
+            replies.append(str(known.request("$JS.API.INFO")))
         assert server.stop() == 0
-        seen = "\n".join([*server.lines, *told])
+        seen = "\n".join([*server.lines, *replies])
     assert "client-connect" in seen, "the trace was on"
     assert [word for word in words if word in seen] == []
     assert not any(word in repr(ConnectOptions(password=word, sig=word)) for word in words)
@@ -275,7 +275,7 @@ def test_size_limits_match_nats_server_defaults() -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "told"),
+    ("data", "expected"),
     [
         (b"PUB a 1048577\r\n", b"-ERR 'Maximum Payload Violation'\r\n"),
         (b"PUB a 99999999999999999999\r\n", b""),
@@ -287,7 +287,7 @@ def test_size_limits_match_nats_server_defaults() -> None:
         (b"PUB a -5\r\n", b""),
     ],
 )
-def test_sizes_are_checked_before_payload_is_buffered(data: bytes, told: bytes) -> None:
+def test_sizes_are_checked_before_payload_is_buffered(data: bytes, expected: bytes) -> None:
     harness = BrokerHarness()
     harness.connect(1, FULL)
     tracemalloc.start()
@@ -296,7 +296,7 @@ def test_sizes_are_checked_before_payload_is_buffered(data: bytes, told: bytes) 
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert answer == told
+    assert answer == expected
     assert harness.closed == [1]
     assert peak < 200_000
 
@@ -411,8 +411,8 @@ def test_json_bombs_in_requests_are_rejected(bomb: bytes) -> None:
 @pytest.mark.parametrize("bomb", DEEP + WIDE, ids=lambda bomb: repr(bomb[:12]))
 def test_json_bombs_before_auth_end_the_connection(bomb: bytes) -> None:
     harness = BrokerHarness(users=(User("bob", "s3"),), max_control_line=2 * MIB)
-    told = harness.connect(1, b"CONNECT " + bomb + b"\r\n")
-    assert told in (b"", VIOLATION)
+    reply = harness.connect(1, b"CONNECT " + bomb + b"\r\n")
+    assert reply in (b"", VIOLATION)
     assert harness.closed == [1]
 
 
@@ -485,8 +485,8 @@ def test_permissions_restrict_individual_api_subjects() -> None:
     for subject in closed:
         server.publish(subject, b"", "_I.answer", conn=2)
         server.sync()
-        told = f"-ERR 'Permissions Violation for Publish to \"{subject}\"'\r\n"
-        assert server.take_output(2) == told.encode()
+        violation = f"-ERR 'Permissions Violation for Publish to \"{subject}\"'\r\n"
+        assert server.take_output(2) == violation.encode()
     server.iterate(
         ClientData(2, b"SUB $KV.> 5\r\nSUB > 6\r\nSUB $SYS.> 7\r\nSUB $JS.EVENT.> 8\r\n")
     )
@@ -502,8 +502,8 @@ def test_permissions_apply_to_reply_subjects() -> None:
     server.iterate(ClientConnected(1, "h", 1), ClientData(1, hello))
     server.take_output()
     server.publish("$JS.API.STREAM.INFO.X", b"", "$KV.b.k")
-    told = b"-ERR 'Permissions Violation for Publish with Reply of \"$KV.b.k\"'\r\n"
-    assert server.take_output() == told
+    violation = b"-ERR 'Permissions Violation for Publish with Reply of \"$KV.b.k\"'\r\n"
+    assert server.take_output() == violation
 
 
 # ops
@@ -563,8 +563,8 @@ def clustered(tmp_path: Path) -> Iterator[tuple[ServerUnderTest, int]]:
     path.write_text(SECRET)
     path.chmod(0o600)
     flags = ("--cluster", "nats://127.0.0.1:-1", "--cluster_name", "c", "--cluster_size", "1")
-    told = ("--cluster_secret_file", str(path), "--ports_file_dir", str(tmp_path))
-    with running("kvcore", *flags, *told) as server:
+    file_flags = ("--cluster_secret_file", str(path), "--ports_file_dir", str(tmp_path))
+    with running("kvcore", *flags, *file_flags) as server:
         ports = json.loads((tmp_path / f"nats-server_{server.pid}.ports").read_text())
         yield server, int(ports["cluster"][0].rpartition(":")[2])
 

@@ -42,34 +42,34 @@ def make_handshake(
 def run_handshake(dialer, listener):
     """Exchange bytes until both sides are done sending, and return everything sent."""
     to_listener, to_dialer = dialer.begin(), listener.begin()
-    said = [to_listener]
+    transcript = [to_listener]
     while to_listener or to_dialer:
         to_dialer += listener.feed(to_listener) if to_listener else b""
         to_listener = dialer.feed(to_dialer) if to_dialer else b""
-        said += [to_dialer, to_listener]
+        transcript += [to_dialer, to_listener]
         to_dialer = b""
-    return said
+    return transcript
 
 
 @pytest.mark.parametrize(("dialer", "listener"), [("n1", "n2"), ("n2", "n1")])
 def test_shared_secret_authenticates_in_either_direction(dialer, listener):
     a, b = make_handshake(dialer, is_dialer=True), make_handshake(listener, is_dialer=False)
-    said = b"".join(run_handshake(a, b))
+    transcript = b"".join(run_handshake(a, b))
     assert a.is_done
     assert b.is_done
     assert (a.peer.server, b.peer.server) == (listener, dialer)
-    assert SECRET not in said
-    assert b"0123456789abcdef" not in said
+    assert SECRET not in transcript
+    assert b"0123456789abcdef" not in transcript
 
 
 @pytest.mark.parametrize(
     ("dialer", "listener", "word"), [("n1", "n2", b"LINK\n"), ("n2", "n1", b"PROOF ")]
 )
 def test_server_with_smaller_name_sends_last_message(dialer, listener, word):
-    said = run_handshake(
+    transcript = run_handshake(
         make_handshake(dialer, is_dialer=True), make_handshake(listener, is_dialer=False)
     )
-    assert next(words for words in reversed(said) if words).startswith(word)
+    assert next(words for words in reversed(transcript) if words).startswith(word)
 
 
 @pytest.mark.parametrize("key", [b"", b"secret\n0123456789abcdeF", b"user\na\nb"])
@@ -94,8 +94,8 @@ def test_both_sides_reject_wrong_secret(key):
 
 def test_listener_sends_no_proof_to_unauthenticated_dialer():
     listener = make_handshake("n1", is_dialer=False)
-    said = listener.feed(introduction("n2").line() + b"\n")
-    assert b"PROOF" not in said
+    reply = listener.feed(introduction("n2").line() + b"\n")
+    assert b"PROOF" not in reply
     with pytest.raises(HandshakeError):
         listener.feed(b"PROOF " + b"0" * 64 + b"\n")
 
@@ -105,8 +105,10 @@ def test_proof_cannot_be_replayed_or_reflected():
         make_handshake("n1", is_dialer=True, nonce="aa"),
         make_handshake("n2", is_dialer=False, nonce="bb"),
     )
-    said = run_handshake(a, b)
-    proofs = [line for words in said for line in words.split(b"\n") if line.startswith(b"PROOF")]
+    transcript = run_handshake(a, b)
+    proofs = [
+        line for words in transcript for line in words.split(b"\n") if line.startswith(b"PROOF")
+    ]
     assert len(set(proofs)) == 2
     for proof in proofs:
         fresh = make_handshake("n2", is_dialer=False, nonce="cc")
@@ -145,7 +147,7 @@ def test_proof_covers_every_introduction_field(field, value):
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "message"),
     [
         (b"INFO {}", "not a kvcore server"),
         (b"\xff\xfe", "not a kvcore server"),
@@ -161,8 +163,8 @@ def test_proof_covers_every_introduction_field(field, value):
         (b"KVCORE-ROUTE 2 c n i 1 h:-1 -", "address"),
     ],
 )
-def test_rejects_malformed_introduction(line, said):
-    with pytest.raises(HandshakeError, match=said):
+def test_rejects_malformed_introduction(line, message):
+    with pytest.raises(HandshakeError, match=message):
         read_introduction(line)
 
 

@@ -222,8 +222,8 @@ def test_restarted_server_reconnects():
             a, b, d = await c.full(3)
             await c.end(b)
             await until(lambda: a.recorder.events[-1][:2] == ("unlinked", "n2"))
-            said = "Error trying to connect to route (attempt 1): dial tcp 127.0.0.1"
-            await until(lambda: a.log.has(said), str(a.log.lines))
+            message = "Error trying to connect to route (attempt 1): dial tcp 127.0.0.1"
+            await until(lambda: a.log.has(message), str(a.log.lines))
             again = await c.server("n2", bind("127.0.0.1", b.port), [a.port, d.port])
             await until(lambda: is_fully_meshed([a, again, d]))
 
@@ -277,19 +277,19 @@ def test_peer_over_pending_limit_is_disconnected(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "message"),
     [
         ({"secret": b"another secret of some length"}, "authentication failed"),
         ({"secret": b""}, "authentication failed"),
         ({"cluster": "d"}, "cluster name mismatch: check --cluster_name"),
     ],
 )
-def test_wrong_secret_or_cluster_is_rejected_and_logged_on_both_sides(options, said):
+def test_wrong_secret_or_cluster_is_rejected_and_logged_on_both_sides(options, message):
     async def scenario():
         async with cluster() as c:
             a = await c.server("n1")
             b = await c.server("n2", routes=[a.port], **options)
-            await until(lambda: a.log.has(said) and b.log.has(said))
+            await until(lambda: a.log.has(message) and b.log.has(message))
             assert (a.recorder.events, b.recorder.events) == ([], [])
             assert a.mesh.peers == b.mesh.peers == ()
 
@@ -519,8 +519,8 @@ def test_certificate_must_match_server_name(authority):
     async def scenario():
         async with cluster() as c:
             a = await c.server("n1", secret=b"", tls=tls(authority, "n1"))
-            for said, mine in (("n3", "n2"), ("n2", "n9")):
-                b = await c.server(said, routes=[a.port], secret=b"", tls=tls(authority, mine))
+            for claimed, mine in (("n3", "n2"), ("n2", "n9")):
+                b = await c.server(claimed, routes=[a.port], secret=b"", tls=tls(authority, mine))
                 await until(lambda b=b: b.log.has("certificate does not match the server name"))
             await until(lambda: a.log.has("certificate does not match the server name"))
             assert a.recorder.events == []

@@ -114,30 +114,32 @@ def test_sigterm_exits_with_0_and_removes_ports_and_pid_files(tmp_path):
 
 
 def test_reports_port_in_use_without_creating_store(server, tmp_path):
-    said = start_expecting_failure("-p", str(server.port), "-sd", str(tmp_path / "other"))
+    error_output = start_expecting_failure("-p", str(server.port), "-sd", str(tmp_path / "other"))
     reason = (
         "address already in use; stop the process that uses it, or choose another port with -p\n"
     )
-    assert f"can't listen on 127.0.0.1:{server.port}: {reason}" in said
+    assert f"can't listen on 127.0.0.1:{server.port}: {reason}" in error_output
     assert not (tmp_path / "other").exists()
 
 
 def test_reports_non_local_listen_address(tmp_path):
-    said = start_expecting_failure("-a", "192.0.2.1", "-p", "-1", "-sd", str(tmp_path / "store"))
-    assert "can't listen on 192.0.2.1: this machine has no such address; choose" in said
+    error_output = start_expecting_failure(
+        "-a", "192.0.2.1", "-p", "-1", "-sd", str(tmp_path / "store")
+    )
+    assert "can't listen on 192.0.2.1: this machine has no such address; choose" in error_output
 
 
 @pytest.mark.parametrize(
-    ("flag", "said"),
+    ("flag", "message"),
     [
         ("-P", "can't write the process ID to "),
         ("--ports_file_dir", "can't write the ports file to "),
     ],
 )
-def test_reports_unwritable_pid_or_ports_file(tmp_path, flag, said):
+def test_reports_unwritable_pid_or_ports_file(tmp_path, flag, message):
     where = str(tmp_path / "none" / "such")
     error_output = start_expecting_failure("-p", "-1", "-sd", str(tmp_path / "store"), flag, where)
-    assert f"{said}{where}: No such file or directory\n" in error_output
+    assert f"{message}{where}: No such file or directory\n" in error_output
     assert "Errno" not in error_output
 
 
@@ -161,17 +163,17 @@ def test_rejects_store_in_use_without_affecting_its_server(server):
     with RawClient(server.port, CONNECT) as wire:
         wire.api("STREAM.CREATE.KV_b", BUCKET)
         put(wire, "k", b"v")
-        said = start_expecting_failure("-p", "-1", "-sd", str(server.store))
-        assert "in use by another server" in said
-        assert said.endswith("stop it, or give a new server its own directory with -sd\n")
+        error_output = start_expecting_failure("-p", "-1", "-sd", str(server.store))
+        assert "in use by another server" in error_output
+        assert error_output.endswith("stop it, or give a new server its own directory with -sd\n")
         put(wire, "k", b"w")
 
 
 def test_reports_unwritable_store_directory(tmp_path):
     (tmp_path / "file").write_text("no directory")
-    said = start_expecting_failure("-p", "-1", "-sd", str(tmp_path / "file" / "store"))
-    assert "can't create the store directory" in said
-    assert "Traceback" not in said
+    error_output = start_expecting_failure("-p", "-1", "-sd", str(tmp_path / "file" / "store"))
+    assert "can't create the store directory" in error_output
+    assert "Traceback" not in error_output
 
 
 def test_cluster_with_client_authentication_requires_a_route_secret():
@@ -227,9 +229,9 @@ def test_sigterm_sends_shutdown_status_to_pending_pulls(server):
         wire.send(b"SUB _INBOX.p 9\r\n" + head + request + b"\r\n")
         eventually(lambda: wire.api("CONSUMER.INFO.KV_b.c")["num_waiting"] == 1)
         server.process.terminate()
-        told = wire.frame()
-        assert isinstance(told, Delivery), told
-        assert told.header.startswith(b"NATS/1.0 409 Server Shutdown\r\n"), told
+        notice = wire.frame()
+        assert isinstance(notice, Delivery), notice
+        assert notice.header.startswith(b"NATS/1.0 409 Server Shutdown\r\n"), notice
         assert wire.frame() is None
 
 
@@ -344,8 +346,8 @@ def test_startup_on_full_disk_waits_for_space_or_sigterm(tmp_path, way):
     command = [*on_bad_disk("ENOSPC", full), "-a", "127.0.0.1", "-p", "-1", "-sd", str(store)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         lines = iter(process.stderr)
-        said = list(takewhile(lambda line: "disk: status full" not in line, lines))
-        assert not any("Server is ready" in line for line in said)
+        earlier_lines = list(takewhile(lambda line: "disk: status full" not in line, lines))
+        assert not any("Server is ready" in line for line in earlier_lines)
         if way == "room":
             full.unlink()
             assert any("Server is ready" in line for line in lines)
@@ -355,11 +357,11 @@ def test_startup_on_full_disk_waits_for_space_or_sigterm(tmp_path, way):
 
 
 def test_kvcore_serve_help_and_version_need_no_server():
-    for flag, said in (("--help", "usage: kvcore serve"), ("-v", "kvcore 0.")):
+    for flag, expected in (("--help", "usage: kvcore serve"), ("-v", "kvcore 0.")):
         done = subprocess.run(
             [*SERVE_COMMAND, flag], capture_output=True, text=True, check=True, timeout=30
         )
-        assert said in done.stdout
+        assert expected in done.stdout
 
 
 def test_slow_consumer_is_disconnected_with_bounded_memory(server):
@@ -372,10 +374,10 @@ def test_slow_consumer_is_disconnected_with_bounded_memory(server):
             busy.send(b"PUB flood %d\r\n%s\r\nPING\r\n" % (len(body), body))
             busy.until("PONG")
         assert server.rss() - before < 300 << 20
-        told = False
+        got_error = False
         while (frame := stalled.frame()) is not None:
-            told = told or frame == "-ERR 'Slow Consumer'"
-        assert told
+            got_error = got_error or frame == "-ERR 'Slow Consumer'"
+        assert got_error
         busy.send(b"PING\r\n")
         busy.until("PONG")
 
@@ -393,5 +395,5 @@ def test_connection_limit_reserves_file_descriptors_for_store(tmp_path):
         for number in range(8):  # enough to need new log files
             put(client, f"k{number}", b"x" * 500_000)
         with RawClient(server.port) as late:
-            said = [late.frame(), late.frame(), late.frame()]
-        assert said[1:] == ["-ERR 'maximum connections exceeded'", None]
+            frames = [late.frame(), late.frame(), late.frame()]
+        assert frames[1:] == ["-ERR 'maximum connections exceeded'", None]

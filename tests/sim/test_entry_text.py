@@ -34,6 +34,6 @@ def test_describes_non_command_and_malformed_entries():
 def test_description_length_and_count_are_bounded():
     long = entry(Publish("$KV.b.a", "", None, b"x" * 1000, 0))
     assert len(describe_entry(long)) == 40
-    told = describe_entries([long] * 100).splitlines()
-    assert len(told) == 32
-    assert told[0].startswith("2 a=x")
+    lines = describe_entries([long] * 100).splitlines()
+    assert len(lines) == 32
+    assert lines[0].startswith("2 a=x")

@@ -277,8 +277,8 @@ def test_draining_cancels_every_task_and_leaves_none():
 
 
 def test_unclosed_loop_emits_no_warning():
-    with warnings.catch_warnings(record=True) as told:
+    with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         VirtualLoop()
         gc.collect()
-    assert [str(each.message) for each in told if "event loop" in str(each.message)] == []
+    assert [str(each.message) for each in caught if "event loop" in str(each.message)] == []

@@ -73,8 +73,8 @@ def test_power_cut_neither_loses_tasks_nor_redelivers_confirmed_ones(count):
 def test_detects_confirmation_before_fsync(monkeypatch):
     honest = TrackedConsumer.acknowledge
 
-    def hasty(self, said, now):
-        honest(self, said, now)
+    def hasty(self, ack, now):
+        honest(self, ack, now)
         self._queued_replies += [Delivery(reply, reply, "", None, b"") for reply in self._replies]
         self._replies = []
 

@@ -43,8 +43,10 @@ def test_jupyterlab_theme_overrides_system_theme():
     css = stylesheet()
     light, dark = named("ink").light, named("ink").dark
     assert css.index(f"--kv-ink:{light}") < css.index("prefers-color-scheme:dark")
-    told = re.findall(r'body\[data-jp-theme-light="(\w+)"\] \.kv\{[^}]*--kv-ink:(#\w+)', css)
-    assert told == [("true", light), ("false", dark)]
+    ink_by_theme = re.findall(
+        r'body\[data-jp-theme-light="(\w+)"\] \.kv\{[^}]*--kv-ink:(#\w+)', css
+    )
+    assert ink_by_theme == [("true", light), ("false", dark)]
 
 
 def test_font_size_is_at_least_11_pixels():

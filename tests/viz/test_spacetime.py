@@ -17,9 +17,9 @@ def texts(picture):
 
 
 def test_lanes_and_operations_are_labeled():
-    said = texts(call_diagram(["A", "B", "n1"], RACE, title="a race"))
-    assert {"a race", "A", "B", "n1", "ms"} <= set(said)
-    assert {each.label for each in RACE} <= set(said)
+    labels = texts(call_diagram(["A", "B", "n1"], RACE, title="a race"))
+    assert {"a race", "A", "B", "n1", "ms"} <= set(labels)
+    assert {each.label for each in RACE} <= set(labels)
 
 
 def test_outcome_is_shown_by_text_and_border():

@@ -31,7 +31,7 @@ def test_long_text_is_truncated_with_ellipsis():
 
 
 def test_wraps_at_spaces_within_width():
-    told = lines("the leader of the minority acks nothing", 90)
-    assert " ".join(told) == "the leader of the minority acks nothing"
-    assert all(width(each) <= 90 for each in told)
-    assert len(told) > 1
+    wrapped = lines("the leader of the minority acks nothing", 90)
+    assert " ".join(wrapped) == "the leader of the minority acks nothing"
+    assert all(width(each) <= 90 for each in wrapped)
+    assert len(wrapped) > 1

@@ -261,8 +261,8 @@ async function republish(r) {
     await kv.delete("k");
     await r.all("republished", heard, (message) => {
       const keys = [...message.headers.keys()].filter((key) => key !== "Nats-Time-Stamp").sort();
-      const told = keys.map((key) => `${key}=${message.headers.get(key)}`);
-      return `${message.subject} ${show(message.data)} ${told.join(" ")}`;
+      const headerPairs = keys.map((key) => `${key}=${message.headers.get(key)}`);
+      return `${message.subject} ${show(message.data)} ${headerPairs.join(" ")}`;
     });
   }
 }
