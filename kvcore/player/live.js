@@ -68,14 +68,14 @@ class KernelConnection {
     this.send({ do: "fork", at: playback.at - (isShared ? 2 : 0) });
   }
 
-  handleUpdate(player, { part, said, failed, closed, isForked, isCalling = this.isCalling }) {
+  handleUpdate(player, { part, code, failed, closed, isForked, isCalling = this.isCalling }) {
     this.isAdvancing = false;
     this.isCalling = isCalling;
     player.root.dataset.follows = ""; // the kernel now pushes updates
     if (closed) player.disconnect(closed);
     if (failed || isForked) player.explain(failed || "");
-    if (said) player.appendPython(said);
-    if (part) player.extend(part, Boolean(said) && !isForked);
+    if (code) player.appendPython(code);
+    if (part) player.extend(part, Boolean(code) && !isForked);
     if (isForked && !failed) player.jumpToEnd(); // the replayed run numbers its events differently
   }
 

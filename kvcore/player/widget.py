@@ -106,7 +106,7 @@ class PlayerWidget(anywidget.AnyWidget):  # type: ignore[misc]
             failure = f"Command failed: {error or type(error).__name__}"
         finally:
             self._commands -= 1
-        answer = {"said": code.strip(), "failed": failure, "isForked": message["do"] == "fork"}
+        answer = {"code": code.strip(), "failed": failure, "isForked": message["do"] == "fork"}
         self.send({"part": self._reader.read(), "isCalling": bool(self._tasks)} | answer)
 
     async def _begin_call(self, message: Mapping[str, Any]) -> str:

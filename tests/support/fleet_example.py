@@ -52,7 +52,7 @@ class FleetExample:
         """Press a button and return the rollout's final status message."""
         self.press(button)
         prefix = f"v{version}: "
-        return eventually(lambda: (status := self.state()["said"]).startswith(prefix) and status)
+        return eventually(lambda: (status := self.state()["message"]).startswith(prefix) and status)
 
     def close(self):
         self.process.terminate()

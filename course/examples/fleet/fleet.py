@@ -232,7 +232,7 @@ class State(LocalHandler):
         services = fleet.monitor.services.items()
         self.write(
             {
-                "said": fleet.message,
+                "message": fleet.message,
                 "servers": {server.name: server.status for server in fleet.cluster.servers},
                 "leader": fleet.leader,
                 "services": {name: asdict(health) for name, health in services},
