@@ -8,16 +8,17 @@ import pytest
 
 TOUR = Path(__file__).parents[2] / "docs" / "tour.md"
 STOPS = re.findall(r"\[`([\w.]+)`\]\((\.\./kvcore/[\w/]+\.py)\)", TOUR.read_text())
+FUNCTION = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 def defined_in(file: Path) -> set[str]:
     """Return the names of a file's functions, classes and methods (`Class.method`)."""
     found = set()
     for node in ast.parse(file.read_text(encoding="utf-8")).body:
-        if isinstance(node, ast.FunctionDef | ast.ClassDef):
+        if isinstance(node, FUNCTION | ast.ClassDef):
             found.add(node.name)
         if isinstance(node, ast.ClassDef):
-            methods = [each for each in node.body if isinstance(each, ast.FunctionDef)]
+            methods = [each for each in node.body if isinstance(each, FUNCTION)]
             found |= {f"{node.name}.{each.name}" for each in methods}
     return found
 
