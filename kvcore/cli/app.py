@@ -1,8 +1,8 @@
-"""The `kvcore` command list, and the commands that typer parses.
+"""The `kvcore` command list, and the options of most commands.
 
 `serve`, `kv` and `nats` are declared here only so that they appear in `kvcore --help`. `main.py`
 dispatches them directly, because a server must not import typer and the key-value commands
-reproduce the official CLI's usage text.
+should start quickly.
 """
 
 import sys
@@ -77,7 +77,7 @@ def _kv() -> None:
 
 @_cli.command("nats", context_settings=_PASSTHROUGH_SETTINGS)
 def _nats() -> None:
-    """Emulate the official NATS CLI if it is not installed: `kvcore nats kv …`."""
+    """Run `kvcore kv` under the official CLI's name: `kvcore nats kv …`."""
 
 
 @_cli.command("doctor")

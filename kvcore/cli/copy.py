@@ -21,12 +21,11 @@ from typing import Protocol
 import nats.errors
 
 from kvcore.cli import copy_config
-from kvcore.cli.command_line import CommandError
 from kvcore.cli.copy_file import FileBucket, FileTarget
 from kvcore.cli.copy_server import ServerBucket, ServerTarget
 from kvcore.cli.copy_source import Source
 from kvcore.cli.progress import ProgressBars
-from kvcore.cli.session import run_interruptibly
+from kvcore.cli.session import CommandError, run_interruptibly
 
 
 class Target(Protocol):

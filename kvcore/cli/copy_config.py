@@ -9,8 +9,7 @@ Placement and sources refer to the source cluster, so they are skipped with a no
 Mirrors, counters and unfinished copies cannot be copied.
 """
 
-from kvcore.cli.bucket_client import JsonResponse
-from kvcore.cli.command_line import CommandError
+from kvcore.cli.session import CommandError, JsonResponse
 
 IN_PROGRESS_KEY = "kvcore.copy"  # in the target's metadata while the copy is unfinished
 _DEFERRED_FIELDS = (

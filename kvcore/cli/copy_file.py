@@ -32,10 +32,9 @@ from pathlib import Path
 
 import nats.errors
 
-from kvcore.cli.bucket_client import JsonResponse
-from kvcore.cli.command_line import CommandError
 from kvcore.cli.copy_source import CopiedMessage, Source, check_key
 from kvcore.cli.progress import ProgressBars
+from kvcore.cli.session import CommandError, JsonResponse
 from kvcore.jetstream.go_format import parse_rfc3339, rfc3339
 from kvcore.limits import MIB, Nanos
 from kvcore.storage.files import OsFileSystem

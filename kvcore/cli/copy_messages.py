@@ -24,9 +24,8 @@ from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
 
-from kvcore.cli.bucket_client import ApiCallError, BucketClient
-from kvcore.cli.command_line import CommandError
 from kvcore.cli.copy_source import GAP_KEY, CopiedMessage, check_key
+from kvcore.cli.session import ApiCallError, CommandError, Session
 from kvcore.limits import MIB, MINUTE_NS, SECOND_NS, Nanos
 
 BATCH = 500
@@ -43,7 +42,7 @@ _V1_TOKENS = 9  # in an ack subject without domain and account
 
 
 async def read_messages(
-    client: Client, buckets: BucketClient, stream: str, start: int
+    client: Client, session: Session, stream: str, start: int
 ) -> AsyncGenerator[CopiedMessage, None]:
     """Yield the stream's messages from sequence `start` onward."""
     config = {
@@ -54,7 +53,7 @@ async def read_messages(
         "num_replicas": 1,
         "inactive_threshold": MINUTE_NS,
     }
-    consumer = await buckets.call(
+    consumer = await session.call(
         f"CONSUMER.CREATE.{stream}", {"stream_name": stream, "config": config}
     )
     subject = f"$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer['name']}"
@@ -67,7 +66,7 @@ async def read_messages(
         "expires": SECOND_NS,
     }
     try:
-        while last := await _fetch_last_seq(buckets, stream, last_read + 1):
+        while last := await _fetch_last_seq(session, stream, last_read + 1):
             if empty_replies == MAX_EMPTY_REPLIES:
                 raise CommandError("the source stopped delivering before the end of the stream")
             reply = f"{inbox}.{delivered}-{empty_replies}"
@@ -90,19 +89,19 @@ async def read_messages(
         if client.is_connected:
             with suppress(CommandError, nats.errors.Error):
                 await subscription.unsubscribe()
-                await buckets.call(f"CONSUMER.DELETE.{stream}.{consumer['name']}")
+                await session.call(f"CONSUMER.DELETE.{stream}.{consumer['name']}")
 
 
-async def _fetch_last_seq(buckets: BucketClient, stream: str, start: int) -> int:
+async def _fetch_last_seq(session: Session, stream: str, start: int) -> int:
     """Return the stream's last sequence, or 0 if it has no message at or after `start`."""
     try:
         body = {"seq": start, "next_by_subj": ">"}
-        await buckets.call(f"STREAM.MSG.GET.{stream}", body)
+        await session.call(f"STREAM.MSG.GET.{stream}", body)
     except ApiCallError as error:
         if error.err_code == _NO_MESSAGE:
             return 0
         raise
-    return int((await buckets.call(f"STREAM.INFO.{stream}"))["state"]["last_seq"])
+    return int((await session.call(f"STREAM.INFO.{stream}"))["state"]["last_seq"])
 
 
 async def _receive(client: Client, subscription: Subscription) -> Msg:

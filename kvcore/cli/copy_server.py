@@ -12,7 +12,6 @@ the same command finds the marker and resumes after the target's last sequence.
 Clients may write to the source during the copy. Writes made after it catches up are not copied.
 """
 
-import re
 import time
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, aclosing
@@ -21,24 +20,14 @@ import nats.errors
 from nats.aio.client import Client
 
 from kvcore.cli import copy_config
-from kvcore.cli.bucket_client import (
-    ApiCallError,
-    BucketClient,
-    ConnectionOptions,
-    JsonResponse,
-    connect,
-)
-from kvcore.cli.command_line import CommandError
 from kvcore.cli.copy_messages import REPLY_TIMEOUT_SECONDS, Writer, read_messages
 from kvcore.cli.copy_source import GAP_KEY, Comparison, CopiedMessage, Source, compare
 from kvcore.cli.progress import ProgressBars
-from kvcore.cli.session import build_connection_options
+from kvcore.cli.session import NO_STREAM, ApiCallError, CommandError, JsonResponse, Session, connect
 from kvcore.jetstream.go_format import parse_rfc3339
 from kvcore.limits import Nanos
 
-_NO_STREAM = 10059
 _NO_REPLICAS = 10074
-_CREDENTIALS = re.compile(r"[^/,]*@")  # redacted from URLs in error messages
 
 
 class ServerBucket:
@@ -51,18 +40,17 @@ class ServerBucket:
         self._url = url
         self._stream = f"KV_{bucket}"
         self._clock_offset: Nanos = 0  # how far the server's clock is ahead of ours
-        self._connected: tuple[Client, BucketClient] | None = None
+        self._session: Session | None = None
 
     @property
     def client(self) -> Client:
         """The open NATS connection."""
-        assert self._connected is not None
-        return self._connected[0]
+        return self._api.client
 
     @property
-    def _api(self) -> BucketClient:
-        assert self._connected is not None
-        return self._connected[1]
+    def _api(self) -> Session:
+        assert self._session is not None
+        return self._session
 
     @property
     def last(self) -> int:
@@ -76,25 +64,15 @@ class ServerBucket:
 
     async def open(self, stack: AsyncExitStack) -> None:
         """Connect to the server, or raise `CommandError`."""
-        try:
-            if "@" in self._url:  # credentials in the URL override the environment
-                server = ConnectionOptions(self._url, timeout=REPLY_TIMEOUT_SECONDS)
-            else:
-                server = build_connection_options(self._url, REPLY_TIMEOUT_SECONDS)
-            client = await connect(server)
-        except (CommandError, ValueError) as error:
-            text = str(error).removeprefix("nats: ")
-            location = f"the {self._side} at {_CREDENTIALS.sub('', self._url)}"
-            raise CommandError(f"no connection to {location}: {text}") from error
-        stack.push_async_callback(client.close)
-        self._connected = client, BucketClient(client, REPLY_TIMEOUT_SECONDS)
+        self._session = await connect(self._url, REPLY_TIMEOUT_SECONDS, self._side)
+        stack.push_async_callback(self.client.close)
 
     async def exists(self) -> bool:
         """Fetch the bucket's `info` and return whether the bucket exists."""
         try:
             self.info = await self._api.call(f"STREAM.INFO.{self._stream}")
         except ApiCallError as error:
-            if error.err_code != _NO_STREAM:
+            if error.err_code != NO_STREAM:
                 raise CommandError(
                     f"the {self._side} returned an error: {error.description}"
                 ) from error

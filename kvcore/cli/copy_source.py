@@ -14,9 +14,8 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from kvcore.cli.bucket_client import JsonResponse
-from kvcore.cli.command_line import CommandError
-from kvcore.cli.values import read_duration
+from kvcore.cli.arguments import read_duration
+from kvcore.cli.session import CommandError, JsonResponse
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.structs import FrozenStruct
 

@@ -1,213 +1,193 @@
-"""The key-level `kv` commands.
+"""The `kv` commands for keys. Each command's docstring is its help text.
 
-A put looks up its bucket first, so that a wrong name fails immediately instead of timing out. As in
-other clients, `create` after a delete is a compare-and-set on the tombstone's revision, because the
-tombstone is a message and the key's last revision is not 0.
+Notebooks run `put` and `get` with either CLI, so both must read and print values in the same way.
+
+Reads use nats-py's stream API. Its KV API omits the time in `get`, mistakes an expired key's marker
+for a value, can miss existing keys on nats-server, and hangs if the connection closes.
 """
 
+import base64
 import os
 import sys
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Annotated
 
-from kvcore.cli import formatting
-from kvcore.cli.bucket_client import ApiCallError, BucketClient, ttl_header
-from kvcore.cli.command_line import CommandError, Values
-from kvcore.cli.progress import with_progress
-from kvcore.cli.session import confirm, run_with_client, write_stdout
-from kvcore.cli.values import get_bool, get_integer, get_optional_text, get_text, read_number
+import nats.errors
+import typer
+from nats.aio.msg import Msg
+from nats.js.api import DeliverPolicy, RawStreamMsg
+from nats.js.errors import KeyWrongLastSequenceError, NotFoundError
 
-WRONG_LAST_SEQUENCE = 10071
+from kvcore.cli.arguments import Bucket, Force, Key, Pattern, allow_interrupt, confirm
+from kvcore.cli.session import CommandError, Session
 
-
-def _read_value(values: Values) -> bytes:
-    argument = get_optional_text(values, "value") or ""
-    if argument or sys.stdin is None or sys.stdin.isatty():
-        return os.fsencode(argument)
-    return sys.stdin.buffer.read()
-
-
-def put(values: Values) -> int:
-    """Put a value."""
-    value = _read_value(values)
-
-    async def execute(buckets: BucketClient) -> None:
-        await _publish(buckets, values, value, {})
-        _echo(values)
-
-    return run_with_client(execute, values)
+_TIME_FORMAT = "%Y-%m-%d %H:%M:%S"
+_REVISION_MAX = 2**63 - 1
 
 
-def _echo(values: Values) -> None:
-    write_stdout(f"{get_optional_text(values, 'value') or ''}\n")
+def _read_value(argument: str | None) -> bytes:
+    if argument is None and sys.stdin.isatty():
+        raise CommandError("no value: pass it as an argument, or through a pipe")
+    if argument or sys.stdin.isatty():
+        return os.fsencode(argument or "")
+    with allow_interrupt():
+        return sys.stdin.buffer.read()
 
 
-async def _publish(
-    buckets: BucketClient,
-    values: Values,
-    value: bytes,
-    headers: dict[str, str],
-    conflict_message: str = "",
-) -> None:
-    """Put a value. `conflict_message` is nats.go's error text for a revision mismatch."""
-    bucket = get_text(values, "bucket")
-    await buckets.info(bucket)
+Value = Annotated[
+    str | None,
+    typer.Argument(help="If missing or empty, standard input. Write -- before a leading dash."),
+]
+
+
+async def put(session: Session, bucket: Bucket, key: Key, value: Value = None) -> None:
+    """Set a key's value."""
+    kv = await session.js.key_value(bucket)
+    await kv.put(key, _read_value(value))
+    typer.echo(os.fsencode(value or ""))
+
+
+async def create(session: Session, bucket: Bucket, key: Key, value: Value = None) -> None:
+    """Set a key's value, unless it already has one."""
+    kv = await session.js.key_value(bucket)
+    data = _read_value(value)
+    last = await _fetch(session, bucket, key)
     try:
-        await buckets.put(bucket, get_text(values, "key"), value, headers)
-    except ApiCallError as error:
-        is_conflict = error.err_code == WRONG_LAST_SEQUENCE
-        raise error.to_publish_error(
-            f": {conflict_message}" if conflict_message and is_conflict else ""
-        ) from error
+        await kv.update(key, data, last.seq if last and _get_operation(last) != "PUT" else 0)
+    except KeyWrongLastSequenceError as error:
+        raise CommandError(f"the key {key} already exists") from error
+    typer.echo(os.fsencode(value or ""))
 
 
-def _build_cas_header(revision: int) -> dict[str, str]:
-    return {"Nats-Expected-Last-Subject-Sequence": str(revision)}
+async def update(
+    session: Session,
+    bucket: Bucket,
+    key: Key,
+    value: Annotated[str, typer.Argument(help="The new value.")],
+    revision: Annotated[int, typer.Argument(min=0, max=_REVISION_MAX, help="As `get` shows it.")],
+) -> None:
+    """Set a key's value if it is still at REVISION (compare-and-set)."""
+    kv = await session.js.key_value(bucket)
+    try:
+        await kv.update(key, os.fsencode(value), revision)
+    except KeyWrongLastSequenceError as error:
+        raise CommandError(f"the key {key} is not at revision {revision}") from error
+    typer.echo(os.fsencode(value))
 
 
-def create(values: Values) -> int:
-    """Put a value only if the key does not exist or was deleted."""
-    value = _read_value(values)
-    expiry = ttl_header(get_integer(values, "ttl"))
-    bucket, key = get_text(values, "bucket"), get_text(values, "key")
-
-    async def execute(buckets: BucketClient) -> None:
-        try:
-            await _publish(buckets, values, value, _build_cas_header(0) | expiry, "key exists")
-        except CommandError as error:
-            if not isinstance(error.__cause__, ApiCallError) or "key exists" not in str(error):
-                raise
-            last = await buckets.last(bucket, key)
-            if last.operation == "PUT":
-                raise
-            headers = _build_cas_header(last.revision) | expiry
-            await _publish(buckets, values, value, headers, "key exists")
-        _echo(values)
-
-    return run_with_client(execute, values)
+async def purge(session: Session, bucket: Bucket, key: Key, *, force: Force = False) -> None:
+    """Replace all revisions of a key with a tombstone."""
+    kv = await session.js.key_value(bucket)
+    confirm(f"delete the key {key} and its history", force=force)
+    await kv.purge(key)
 
 
-def update(values: Values) -> int:
-    """Put a value if the last revision is the expected one."""
-    revision = read_number(get_text(values, "revision"))
-    value = os.fsencode(get_text(values, "value"))
-
-    async def execute(buckets: BucketClient) -> None:
-        headers = _build_cas_header(revision)
-        await _publish(buckets, values, value, headers, "nats: key revision mismatch")
-        _echo(values)
-
-    return run_with_client(execute, values)
-
-
-def get(values: Values) -> int:
-    """Show a value."""
-    bucket, key = get_text(values, "bucket"), get_text(values, "key")
-
-    async def execute(buckets: BucketClient) -> None:
-        entry = await buckets.get(bucket, key, get_integer(values, "revision"))
-        if get_bool(values, "raw"):
-            sys.stdout.buffer.write(entry.value)
-            sys.stdout.flush()
-            return
-        created = formatting.format_local_time(entry.created)
-        write_stdout(f"{bucket} > {key} revision: {entry.revision} created @ {created}\n\n")
-        write_stdout(formatting.format_value(entry.value) + "\n")
-
-    return run_with_client(execute, values)
+async def get(
+    session: Session,
+    bucket: Bucket,
+    key: Key,
+    *,
+    revision: Annotated[int | None, typer.Option(min=1, help="Read an earlier revision.")] = None,
+    raw: Annotated[bool, typer.Option("--raw", help="Print the exact bytes, no more.")] = False,
+) -> None:
+    """Print a key's value, in base64 unless it is printable ASCII."""
+    stream = await session.js.stream_info(f"KV_{bucket}")
+    message = await _fetch(session, bucket, key, revision, direct=stream.config.allow_direct)
+    if message is None or _get_operation(message) != "PUT":
+        suffix = f" at revision {revision}" if revision else ""
+        raise CommandError(f"the key {key} has no value{suffix}")
+    if raw:
+        typer.echo(message.data or b"", nl=False)
+        return
+    time = getattr(message, "time", None)  # older versions of nats-py don't provide it
+    created = f" created @ {time.astimezone():{_TIME_FORMAT}}" if time else ""
+    typer.echo(f"{bucket} > {key} revision: {message.seq}{created}\n")
+    typer.echo(f"{_format_value(message.data or b'')}\n")
 
 
-def delete(values: Values) -> int:
-    """Mark a key deleted, or remove the bucket."""
-    bucket, key = get_text(values, "bucket"), get_optional_text(values, "key")
-    confirm(values, f"Delete key {bucket} > {key}?" if key else f"Delete bucket {bucket}?")
-
-    async def execute(buckets: BucketClient) -> None:
-        if key is None:
-            await buckets.remove(bucket)
-        else:
-            await _publish(buckets, values, b"", {"KV-Operation": "DEL"})
-
-    return run_with_client(execute, values)
-
-
-def purge(values: Values) -> int:
-    """Mark a key deleted and drop its history."""
-    confirm(values, f"Purge key {get_text(values, 'bucket')} > {get_text(values, 'key')}?")
-    headers = {"KV-Operation": "PURGE", "Nats-Rollup": "sub"}
-    headers |= ttl_header(get_integer(values, "ttl"))
-
-    async def execute(buckets: BucketClient) -> None:
-        await _publish(buckets, values, b"", headers)
-
-    return run_with_client(execute, values)
-
-
-def history(values: Values) -> int:
-    """Show a key's revisions."""
-
-    async def execute(buckets: BucketClient) -> None:
-        await _show_history(buckets, get_text(values, "bucket"), get_text(values, "key"))
-
-    return run_with_client(execute, values)
-
-
-async def _show_history(buckets: BucketClient, bucket: str, key: str) -> None:
-    entries = buckets.watch(bucket, key, once=True, deliver_policy="all")
-    rows = [
-        (
-            entry.key,
-            str(entry.revision),
-            entry.operation,
-            formatting.format_local_time(entry.created),
-            str(len(entry.value)),
-            formatting.abbreviate(formatting.printable(entry.value)),
+async def _fetch(
+    session: Session, bucket: str, key: str, revision: int | None = None, *, direct: bool = False
+) -> RawStreamMsg | None:
+    subject = f"$KV.{bucket}.{key}"
+    try:
+        message = await session.js.get_msg(
+            f"KV_{bucket}", seq=revision, subject=None if revision else subject, direct=direct
         )
-        async for entry in with_progress(entries, "history")
-    ]
-    if not rows:
-        raise CommandError("nats: key not found")
-    headings = ("Key", "Revision", "Op", "Created", "Length", "Value")
-    write_stdout(
-        formatting.format_table(f"History for {bucket} > {key}", headings, rows, right=(1,)) + "\n"
+    except NotFoundError:
+        return None
+    return message if message.subject == subject else None
+
+
+async def history(session: Session, bucket: Bucket, key: Pattern) -> None:
+    """Print a key's retained revisions, oldest first."""
+    if not await _consume(session, bucket, key, _print_revision, DeliverPolicy.ALL):
+        raise CommandError(f"the key {key} has no revisions")
+
+
+async def watch(session: Session, bucket: Bucket, pattern: Pattern = ">") -> None:
+    """Print the current values and then each change, until Ctrl-C."""
+    await _consume(session, bucket, pattern, _print_revision, follow=True)
+
+
+async def list_keys(session: Session, bucket: str, pattern: str) -> None:
+    """Print the matching keys that have a value, in sorted order."""
+    operations: dict[str, str] = {}
+
+    def record(key: str, message: Msg) -> None:
+        operations[key] = _get_operation(message)
+
+    await _consume(session, bucket, pattern, record, headers_only=True)
+    for key in sorted(operations):
+        if operations[key] == "PUT":
+            typer.echo(key)
+
+
+async def _consume(
+    session: Session,
+    bucket: str,
+    pattern: str,
+    handle: Callable[[str, Msg], None],
+    policy: DeliverPolicy = DeliverPolicy.LAST_PER_SUBJECT,
+    *,
+    follow: bool = False,
+    headers_only: bool = False,
+) -> bool:
+    """Pass each matching key and message to `handle`, and return whether there were any."""
+    prefix = f"$KV.{bucket}."
+    subscription = await session.js.subscribe(
+        prefix + pattern,
+        stream=f"KV_{bucket}",
+        ordered_consumer=True,
+        deliver_policy=policy,
+        headers_only=headers_only,
+        inactive_threshold=5.0,
     )
+    consumer = await subscription.consumer_info()
+    total = pending = consumer.num_pending + consumer.delivered.consumer_seq
+    try:
+        while follow or pending:
+            message = await subscription.next_msg(timeout=None if follow else session.timeout)
+            handle(message.subject.removeprefix(prefix), message)
+            pending = message.metadata.num_pending
+    finally:
+        with suppress(nats.errors.Error):  # the consumer also expires by itself
+            await session.js.delete_consumer(consumer.stream_name, consumer.name)
+    return bool(total)
 
 
-def revert(values: Values) -> int:
-    """Restore a key's value from an earlier revision."""
-    confirm(values, f"Revert to revision {get_text(values, 'revision')}?")
-    bucket, key = get_text(values, "bucket"), get_text(values, "key")
-    revision = read_number(get_text(values, "revision"))
-
-    async def execute(buckets: BucketClient) -> None:
-        info = await buckets.info(bucket)
-        if info["config"]["max_msgs_per_subject"] == 1:
-            raise CommandError("cannot revert key in a bucket where history=1")
-        old = await buckets.get(bucket, key, revision)
-        last = await buckets.last(bucket, key)
-        await _publish(buckets, values, old.value, _build_cas_header(last.revision))
-        await _show_history(buckets, bucket, key)
-
-    return run_with_client(execute, values)
+def _print_revision(key: str, message: Msg) -> None:
+    time, revision = message.metadata.timestamp.astimezone(), message.metadata.sequence.stream
+    operation = _get_operation(message)
+    value = f" = {_format_value(message.data)}" if operation == "PUT" else ""
+    typer.echo(f"{time:{_TIME_FORMAT}}  revision {revision}  {operation} {key}{value}")
 
 
-def watch(values: Values) -> int:
-    """Show changes as they happen, until interrupted."""
-    bucket, key = get_text(values, "bucket"), get_optional_text(values, "key") or ">"
-    options: dict[str, object] = {"deliver_policy": "last_per_subject"}
-    if revision := get_integer(values, "revision"):
-        options = {"deliver_policy": "by_start_sequence", "opt_start_seq": revision}
-    elif get_bool(values, "updates"):
-        options = {"deliver_policy": "new"}
-    elif get_bool(values, "history"):
-        options = {"deliver_policy": "all"}
+def _get_operation(message: Msg | RawStreamMsg) -> str:
+    headers = message.headers or {}
+    return str(headers.get("KV-Operation", "PURGE" if "Nats-Marker-Reason" in headers else "PUT"))
 
-    async def execute(buckets: BucketClient) -> None:
-        async for entry in buckets.watch(bucket, key, once=False, **options):
-            if entry.operation != "PUT" and not get_bool(values, "deletes"):
-                continue
-            created = formatting.format_local_time(entry.created)
-            line = f"[{created}] {entry.operation} {bucket} > {entry.key}"
-            tail = b": " + entry.value if entry.operation == "PUT" else b""
-            sys.stdout.buffer.write(line.encode() + tail + b"\n")
-            sys.stdout.flush()
 
-    return run_with_client(execute, values)
+def _format_value(value: bytes) -> str:
+    is_printable = value.isascii() and value.decode().isprintable()
+    return (value if is_printable else base64.b64encode(value)).decode()

@@ -1,229 +1,158 @@
-"""`kvcore kv …`: the same commands, flags and output as the official `nats kv …`.
+"""`kvcore kv`: the everyday commands of `nats kv`, for machines without the official CLI.
 
-This module declares the commands, and `keys.py` and `buckets.py` implement them. As in the official
-CLI, `put` without a value stores all of standard input, including the trailing newline.
-
-Flags for mirrors and sources are not supported, nor are `nats` commands other than `kv`.
+`buckets.py` and `keys.py` define the commands. This module connects them to a server, and turns
+each failure into one line.
 """
 
-import os
+import asyncio
+import inspect
+import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Annotated, Any
 
-from msgspec.structs import replace
+import nats.errors
+import nats.js.errors as js_errors
+import typer
 
-from kvcore import __version__
 from kvcore.cli import buckets, keys
-from kvcore.cli.command_line import (
-    Arg,
-    CliCommand,
-    CliFlag,
+from kvcore.cli.arguments import read_duration
+from kvcore.cli.session import (
+    NO_STREAM,
+    UNAVAILABLE,
+    ApiCallError,
     CommandError,
-    CommandGroup,
-    UsageError,
-    parse,
+    Session,
+    connect,
+    describe_error,
+    run_interruptibly,
 )
-from kvcore.cli.session import write_stdout
-from kvcore.cli.values import (
-    read_bytes,
-    read_duration,
-    read_history,
-    read_label,
-    read_number,
-    read_storage,
-)
+from kvcore.limits import SECOND_NS
+
+_ELSEWHERE = "For other commands and options, use the official NATS CLI."
+_COMMANDS: dict[str, Callable[..., Awaitable[None]]] = {
+    "add": buckets.add,
+    "put": keys.put,
+    "get": keys.get,
+    "create": keys.create,
+    "update": keys.update,
+    "del": buckets.delete,
+    "purge": keys.purge,
+    "history": keys.history,
+    "ls": buckets.ls,
+    "watch": keys.watch,
+    "info": buckets.info,
+    "edit": buckets.edit,
+}
+# typer doesn't export this class, and only its older versions take it from click.
+_UsageError: Any = typer.BadParameter.__base__
 
 
-def nats(words: Sequence[str]) -> int:
-    """Run a `nats kv …` command line and return the exit code."""
-    rest = list(words)
+def run_kv(args: Sequence[str]) -> int:
+    """Run a command line that follows `nats`, such as `kv ls`, and return the exit code."""
+    cli = typer.Typer(
+        help="Manage buckets and keys on kvcore or nats-server.",
+        epilog=f"{_ELSEWHERE} See https://github.com/nats-io/natscli.",
+        add_completion=False,
+        rich_markup_mode=None,
+        pretty_exceptions_enable=False,
+        context_settings={"help_option_names": ["-h", "--help"]},
+    )
+    for name, command in _COMMANDS.items():
+        cli.command(name, help=command.__doc__)(_with_session(command))
     try:
-        if rest[:1] == ["--version"]:
-            write_stdout(f"kvcore {__version__}\n")
-            return 0
-        leading = _pop_leading_flags(rest)
-        command, values, help_text = parse(KV, [*leading, *_strip_kv_command(rest)])
-        if command is None or help_text:
-            write_stdout(help_text or f"kvcore {__version__}\n")
-            return 0
-        return command.run(values)
-    except UsageError as error:
-        write_stdout(error.usage)
-        sys.stderr.write(f"error: {error}\n\n")
+        return cli(_strip_kv(args), prog_name="kvcore kv", standalone_mode=False) or 0
+    except _UsageError as error:
+        message, code = error.format_message(), 2
+        if re.match(r"No such option\W+-\d", message):
+            message = "write -- before a value that starts with a dash"
+        elif message.startswith("No such"):
+            message = f"{message.rstrip('.')} (see --help). {_ELSEWHERE}"
+        elif "extra argument" in message:  # it may be part of a password
+            message = "too many arguments: put quotes around a value that has spaces"
     except CommandError as error:
-        sys.stderr.write(f"nats: error: {error}\n")
-    except KeyboardInterrupt:
-        sys.stderr.write("\n")
-        raise
-    except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    return 1
+        message, code = str(error), 1
+    message = re.sub(r"://\S*@", "://", message)
+    sys.stderr.write(f"kvcore kv: {message}\n")
+    return code
 
 
-def _strip_kv_command(rest: list[str]) -> list[str]:
-    if rest[:1] != ["kv"]:
-        if not rest or rest[0] in ("--help", "-h"):
-            return ["--help"]
-        raise CommandError(f"only `kv` is supported: use the official NATS CLI for {rest[0]!r}")
-    return rest[1:]
+def _strip_kv(args: Sequence[str]) -> list[str]:
+    words = _move_command_first(args)
+    if words and words[0] not in ("kv", "-h", "--help"):
+        raise CommandError(f"only `nats kv` is available. {_ELSEWHERE}")
+    return _move_command_first(words[1:]) or ["--help"]
 
 
-def _pop_leading_flags(rest: list[str]) -> list[str]:
-    """Remove and return the flags that precede `kv`, as in `nats -s URL kv …`."""
-    leading: list[str] = []
-    while rest and rest[0].startswith("-"):
-        leading.append(rest.pop(0))
-        name, equals, _ = leading[-1].lstrip("-").partition("=")
-        takes_value = any(flag.value and name in (flag.name, flag.short) for flag in GLOBALS)
-        if takes_value and not equals and rest:
-            leading.append(rest.pop(0))
-    return leading
+def _move_command_first(args: Sequence[str]) -> list[str]:
+    """Turn `-s URL ls` into `ls -s URL`. Every connection option takes a value."""
+    index = 0
+    while index < len(args) and args[index].startswith("-") and args[index] not in ("-h", "--help"):
+        index += 1 if re.match(r"--.*=|-s.", args[index]) else 2
+    return [*args[index : index + 1], *args[:index], *args[index + 1 :]]
 
 
-# Command definitions. The help text matches the official CLI's.
-
-_BUCKET = Arg("bucket", "The bucket to act on")
-_KEY = Arg("key", "The key to act on")
-_VALUE = Arg("value", "The value to store, when empty reads STDIN", required=False)
-_FORCE = CliFlag("force", "Act without confirmation", short="f")
-GLOBALS = (
-    CliFlag("version", "Show application version."),
-    CliFlag("server", "NATS server urls ($NATS_URL)", "URL", short="s"),
-    CliFlag("user", "Username or Token ($NATS_USER)", "USER"),
-    CliFlag("password", "Password ($NATS_PASSWORD)", "PASSWORD"),
-    CliFlag("token", "Token ($NATS_TOKEN)", "TOKEN"),
-    CliFlag("timeout", "Time to wait on responses from NATS ($NATS_TIMEOUT)", "5s"),
-)
-_ADD_FLAGS = (
-    CliFlag("description", "A description for the bucket", "DESCRIPTION"),
-    CliFlag("history", "How many historic values to keep per key", "N", "1", read=read_history),
-    CliFlag("storage", "Storage backend to use (file, memory)", "STORAGE", read=read_storage),
-    CliFlag("ttl", "How long to keep values for", "DURATION", read=read_duration),
-    CliFlag("marker-ttl", "Enables Per-Key TTLs and Limit Markers", "DURATION", read=read_duration),
-    CliFlag("replicas", "How many replicas of the data to store", "N", "1", read=read_number),
-    CliFlag("max-value-size", "Maximum size for any single value", "BYTES", read=read_bytes),
-    CliFlag("max-bucket-size", "Maximum size for the bucket", "BYTES", read=read_bytes),
-    CliFlag("tags", "Place the bucket on servers that has specific tags", "TAGS", many=True),
-    CliFlag("cluster", "Place the bucket on a specific cluster", "CLUSTER"),
-    CliFlag("compress", "Compress the bucket data", negatable=True),
-    CliFlag("metadata", "Adds metadata to the stream", "META", many=True, read=read_label),
-    CliFlag("republish-source", "Republish messages to --republish-destination", "SRC"),
-    CliFlag(
-        "republish-destination",
-        "Republish destination for messages in --republish-source",
-        "DEST",
-    ),
-    CliFlag("republish-headers", "Republish only message headers, no bodies"),
-)
-_EDIT_FLAGS = tuple(
-    replace(flag, has_no_default=True) for flag in _ADD_FLAGS if flag.name != "storage"
-)
-_KEY_TTL = CliFlag("ttl", "Sets a TTL for the key", "DURATION", read=read_duration)
-_MARKER_TTL = CliFlag("ttl", "Sets a TTL for the purge marker", "DURATION", read=read_duration)
-_COMMANDS = (
-    CliCommand("add", "Adds a new KV Store Bucket", (_BUCKET,), _ADD_FLAGS, buckets.add, ("new",)),
-    CliCommand("edit", "Edits an existing KV Store Bucket", (_BUCKET,), _EDIT_FLAGS, buckets.edit),
-    CliCommand("put", "Puts a value into a key", (_BUCKET, _KEY, _VALUE), (), keys.put),
-    CliCommand(
-        "get",
-        "Gets a value for a key",
-        (_BUCKET, _KEY),
-        (
-            CliFlag("revision", "Gets a specific revision", "REVISION", read=read_number),
-            CliFlag("raw", "Show only the value string"),
+async def _open_session(
+    *,
+    server: Annotated[
+        str, typer.Option("--server", "-s", envvar="NATS_URL", help="URLs, separated by commas.")
+    ] = "nats://127.0.0.1:4222",
+    user: Annotated[str | None, typer.Option(help="Log in as this user, or set NATS_USER.")] = None,
+    password: Annotated[
+        str | None, typer.Option(help="Log in with this password, or set NATS_PASSWORD.")
+    ] = None,
+    token: Annotated[
+        str | None, typer.Option(help="Log in with this token, or set NATS_TOKEN.")
+    ] = None,
+    duration: Annotated[
+        str,
+        typer.Option(
+            "--timeout", envvar="NATS_TIMEOUT", help="Give up on a request after this long."
         ),
-        keys.get,
-    ),
-    CliCommand(
-        "create",
-        "Puts a value into a key only if the key is new or it's last operation was a delete",
-        (_BUCKET, _KEY, _VALUE),
-        (_KEY_TTL,),
-        keys.create,
-    ),
-    CliCommand(
-        "update",
-        "Updates a key with a new value if the previous value matches the given revision",
-        (
-            _BUCKET,
-            _KEY,
-            Arg("value", "The value to store"),
-            Arg("revision", "The revision of the previous value in the bucket"),
-        ),
-        (),
-        keys.update,
-    ),
-    CliCommand(
-        "del",
-        "Deletes a key or the entire bucket",
-        (_BUCKET, Arg("key", "The key to act on", required=False)),
-        (_FORCE,),
-        keys.delete,
-        ("rm",),
-    ),
-    CliCommand(
-        "purge",
-        "Deletes a key from the bucket, clearing history before creating a delete marker",
-        (_BUCKET, _KEY),
-        (_FORCE, _MARKER_TTL),
-        keys.purge,
-    ),
-    CliCommand("history", "Shows the full history for a key", (_BUCKET, _KEY), (), keys.history),
-    CliCommand(
-        "revert",
-        "Reverts a value to a previous revision using put",
-        (_BUCKET, _KEY, Arg("revision", "The revision to revert to")),
-        (CliFlag("force", "Force reverting without prompting", negatable=True),),
-        keys.revert,
-    ),
-    CliCommand(
-        "info",
-        "View the status of a KV store",
-        (Arg("bucket", "The bucket to act on", required=False),),
-        (),
-        buckets.info,
-        ("view", "status"),
-    ),
-    CliCommand(
-        "watch",
-        "Watch the bucket or a specific key for updated",
-        (_BUCKET, Arg("key", "The key to act on", required=False)),
-        (
-            CliFlag("history", "Includes historic values"),
-            CliFlag("deletes", "Includes deletes in watched values", default="on", negatable=True),
-            CliFlag("updates", "Only show new values written"),
-            CliFlag("revision", "Starts from a certain revision", "REVISION", read=read_number),
-        ),
-        keys.watch,
-    ),
-    CliCommand(
-        "ls",
-        "List available buckets or the keys in a bucket",
-        (
-            Arg("bucket", "The bucket to list the keys", required=False),
-            Arg("key", "The key to act on", required=False),
-        ),
-        (
-            CliFlag("names", "Show just the bucket names", short="n"),
-            CliFlag("verbose", "Show detailed info about the key", short="v"),
-            CliFlag(
-                "display-value",
-                "Display value in verbose output (has no effect without 'verbose')",
-            ),
-        ),
-        buckets.ls,
-        ("list",),
-    ),
-    CliCommand(
-        "compact", "Reclaim space used by deleted keys", (_BUCKET,), (_FORCE,), buckets.compact
-    ),
-)
-KV = CommandGroup(
-    "kv",
-    "Interacts with a JetStream based Key-Value store\n\n"
-    "The JetStream Key-Value store uses streams to store key-value pairs for an indefinite "
-    "period or a per-bucket configured TTL.",
-    _COMMANDS,
-    (),
-    GLOBALS,
-)
+    ] = "5s",
+) -> Session:
+    seconds = read_duration(duration) / SECOND_NS
+    if not seconds:
+        raise CommandError("--timeout must be greater than 0")
+    return await connect(server, seconds, user=user, password=password, token=token)
+
+
+def _with_session(command: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Wrap a command for typer, replacing its first parameter with the connection options."""
+    options = inspect.signature(_open_session).parameters
+    _, *parameters = *inspect.signature(command).parameters.values(), *options.values()
+
+    async def connect_and_run(values: dict[str, Any]) -> None:
+        session = await _open_session(**{name: values.pop(name) for name in options})
+        try:
+            await command(session, **values)
+        except (nats.errors.Error, ApiCallError, TimeoutError) as error:
+            raise CommandError(_explain(error, session, values["bucket"])) from error
+        finally:
+            await session.client.close()
+
+    def run(**values: object) -> None:
+        asyncio.run(run_interruptibly(connect_and_run(values)))
+
+    vars(run)["__signature__"] = inspect.Signature(parameters)
+    return run
+
+
+def _explain(error: Exception, session: Session, bucket: str) -> str:
+    is_missing = getattr(error, "err_code", None) == NO_STREAM
+    if is_missing or isinstance(error, js_errors.BucketNotFoundError):
+        return f"there is no bucket {bucket}"
+    match error:
+        case TimeoutError():
+            return session.explain_timeout()
+        case nats.errors.MaxPayloadError():
+            return f"the value exceeds the server's limit of {session.client.max_payload} bytes"
+        case js_errors.APIError(description=str(description)):
+            return f"the server returned an error: {description}"
+        case (
+            nats.errors.NoRespondersError()
+            | js_errors.NoStreamResponseError()
+            | js_errors.ServiceUnavailableError()
+        ):
+            return UNAVAILABLE
+    return describe_error(error)

@@ -2,7 +2,7 @@
 
 A server must start within half a second and use little memory, so it must not import typer.
 `kvcore serve` and `nats-server` import only the server, `kvcore kv` and `nats` only the key-value
-commands. All other commands are in `app.py`, which uses typer.
+commands. All other commands are in `app.py`.
 """
 
 import gc
@@ -47,14 +47,10 @@ def run(name: str, args: Sequence[str]) -> int:
         with _suspend_gc():
             from kvcore.server.main import serve
         return serve(args if name == "nats-server" else args[1:], _get_server_program_name(name))
-    if name == "nats" or args[:1] == ["nats"]:
+    if name == "nats" or args[:1] in (["nats"], ["kv"]):
         with _suspend_gc():
-            from kvcore.cli.kv import nats
-        return nats(args if name == "nats" else args[1:])
-    if args[:1] == ["kv"]:
-        with _suspend_gc():
-            from kvcore.cli.kv import nats
-        return nats(args)
+            from kvcore.cli.kv import run_kv
+        return run_kv(args[1:] if args[:1] == ["nats"] else args)
     with _suspend_gc():
         from kvcore.cli.app import app
     return app(args)

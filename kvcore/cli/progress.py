@@ -1,55 +1,19 @@
-"""Progress display on stderr for long listings and copies.
+"""Progress display on stderr for `kvcore copy`."""
 
-Only results go to stdout. rich is imported lazily, because it is slow to import.
-"""
-
-import sys
 import time
-from collections.abc import AsyncIterator
 from types import TracebackType
 from typing import Self
 
-from kvcore.cli.bucket_client import KeyEntry
+from rich import progress
+from rich.console import Console
 
-MIN_ENTRIES_FOR_BAR = 1000
 _LINE_EVERY_SECONDS = 5.0
-
-
-async def with_progress(
-    entries: AsyncIterator[KeyEntry], label: str, total: int = 0
-) -> AsyncIterator[KeyEntry]:
-    """Yield the entries, showing a progress bar on a terminal if there are many.
-
-    `total` defaults to the first entry's pending count plus one.
-    """
-    first = await anext(entries, None)
-    if first is None:
-        return
-    count = total or first.pending + 1
-    if count < MIN_ENTRIES_FOR_BAR or not sys.stderr.isatty():
-        yield first
-        async for entry in entries:
-            yield entry
-        return
-    from rich.console import Console
-    from rich.progress import Progress
-
-    with Progress(console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task(label, total=count)
-        bar.advance(task)
-        yield first
-        async for entry in entries:
-            bar.advance(task)
-            yield entry
 
 
 class ProgressBars:
     """The progress of a copy: one bar per phase on a terminal, or periodic lines otherwise."""
 
     def __init__(self) -> None:
-        from rich import progress
-        from rich.console import Console
-
         self._console = Console(stderr=True)
         columns = (
             progress.TextColumn("{task.description}"),

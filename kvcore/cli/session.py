@@ -1,67 +1,120 @@
-"""Server connections and confirmation prompts for the `kv` commands.
-
-The server URL and credentials come from the flags, or from the official CLI's environment
-variables: `NATS_URL`, `NATS_USER`, `NATS_PASSWORD`, `NATS_TOKEN` and `NATS_TIMEOUT`. CLI contexts
-are not supported. Without a terminal, a command that needs confirmation requires `--force`.
-"""
+"""The server connection and the errors that `kvcore kv` and `kvcore copy` share."""
 
 import asyncio
+import json
+import logging
 import os
-import sys
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import TypeVar
+import re
+from collections.abc import Coroutine
+from typing import Any, TypeAlias, TypeVar
 
 import nats.errors
-
-from kvcore.cli.bucket_client import BucketClient, ConnectionOptions, connect
-from kvcore.cli.command_line import CommandError, Values
-from kvcore.cli.values import get_bool, get_optional_text, read_duration
-from kvcore.limits import SECOND_NS
+from nats.aio.client import Client
 
 T = TypeVar("T")
+JsonResponse: TypeAlias = dict[str, Any]  # a parsed JetStream API response
+
+NO_STREAM = 10059
+_NO_REPLY = "no reply in time (is a quorum up?); a write may still take effect"
+UNAVAILABLE = "JetStream is disabled, or has no leader (is a quorum up?)"
 _REPEAT_SECONDS = 0.5
+_URL = re.compile(r"((nats|tls)://)?([^/?#]*@)?([\w.-]+|\[[\w:.%]+\])(:\d{1,5})?/?")
 
 
-def run_with_client(operation: Callable[[BucketClient], Awaitable[None]], values: Values) -> int:
-    """Connect, await `operation`, close the connection and return exit code 0.
+class CommandError(Exception):
+    """A command failed. The message is for the user."""
 
-    Raises:
-        CommandError: The connection or the operation failed.
-    """
-    url = (
-        get_optional_text(values, "server") or os.environ.get("NATS_URL") or "nats://127.0.0.1:4222"
-    )
-    timeout = get_optional_text(values, "timeout") or os.environ.get("NATS_TIMEOUT") or "5s"
-    server = build_connection_options(url, read_duration(timeout) / SECOND_NS, values)
 
-    async def connect_and_run() -> None:
-        client = await connect(server)
+class ApiCallError(CommandError):
+    """The server rejected an API request."""
+
+    def __init__(self, error: JsonResponse) -> None:
+        self.err_code = int(error.get("err_code", 0))
+        self.description = str(error.get("description", ""))
+        super().__init__(f"the server returned an error: {self.description}")
+
+
+class Session:
+    """An open connection. `timeout` limits each request, in seconds."""
+
+    def __init__(self, client: Client, timeout: float) -> None:
+        self.client = client
+        self.timeout = timeout
+        self.js = client.jetstream(timeout=timeout)
+
+    async def call(self, name: str, body: JsonResponse | None = None) -> JsonResponse:
+        """Call the JetStream API with plain JSON, because nats-py drops fields it doesn't know."""
+        data = b"" if body is None else json.dumps(body).encode()
         try:
-            await operation(BucketClient(client, server.timeout))
-        except nats.errors.ConnectionClosedError as error:
-            raise CommandError("nats: connection closed: the server is gone") from error
-        except nats.errors.Error as error:
-            raise CommandError(str(error)) from error
-        finally:
-            await client.close()
+            reply = await self.client.request(f"$JS.API.{name}", data, timeout=self.timeout)
+        except nats.errors.NoRespondersError as error:
+            raise CommandError(UNAVAILABLE) from error
+        except TimeoutError as error:
+            raise CommandError(self.explain_timeout()) from error
+        response: JsonResponse = json.loads(reply.data)
+        if "error" in response:
+            raise ApiCallError(response["error"])
+        return response
 
-    asyncio.run(run_interruptibly(connect_and_run()))
-    return 0
+    def explain_timeout(self) -> str:
+        """Explain a missing reply. A request that lacks permission doesn't get one either."""
+        error = self.client.last_error
+        return f"no reply: {describe_error(error)}" if error else _NO_REPLY
 
 
-def build_connection_options(
-    url: str, timeout: float, values: Values | None = None
-) -> ConnectionOptions:
-    """Build connection options, taking credentials from the flags or else the environment."""
+async def connect(urls: str, seconds: float, role: str = "server", **login: str | None) -> Session:
+    """Connect to one of the comma-separated `urls`, or raise `CommandError`.
 
-    def get_setting(flag: str) -> str | None:
-        flag_value = get_optional_text(values, flag) if values is not None else None
-        return flag_value or os.environ.get(f"NATS_{flag.upper()}")
+    `login` holds `user`, `password` and `token`. The environment supplies missing ones, unless a
+    URL has credentials. `role` names the server in errors, and `seconds` limits each request.
+    """
+    servers = [url.strip() for url in urls.split(",")]
+    if not all(map(_URL.fullmatch, servers)):  # not quoted, because any part may be a password
+        raise CommandError(f"invalid {role} URL: expected nats://HOST:PORT or tls://HOST:PORT")
+    if "@" not in urls:
+        for name in ("user", "password", "token"):
+            login[name] = login.get(name) or os.environ.get(f"NATS_{name.upper()}")
+    if not login.get("password") and not login.get("token"):
+        login = {"token": login.get("user")}  # as in a URL, a user without a password is a token
+    causes: list[Exception] = []
 
-    user, password, token = get_setting("user"), get_setting("password"), get_setting("token")
-    if user and not password and not token:
-        user, token = None, user  # as in the official CLI, a user without a password is a token
-    return ConnectionOptions(url, user, password, token, timeout)
+    async def record(error: Exception) -> None:
+        causes.append(error)
+
+    logging.getLogger("asyncio").addFilter(_is_relevant)
+    client = Client()
+    try:
+        await client.connect(
+            servers if len(servers) > 1 else servers[0],
+            connect_timeout=seconds,
+            allow_reconnect=False,
+            max_reconnect_attempts=1,  # 0 would retry forever
+            reconnect_time_wait=0,
+            error_cb=record,
+            name="kvcore CLI",
+            **login,
+        )
+    except (OSError, ValueError, nats.errors.Error) as error:
+        location = re.sub(r"[^/]*@", "", urls)
+        cause = describe_error(causes[-1] if causes else error)
+        if causes:
+            await client.close()  # a rejected login leaves the socket open
+        raise CommandError(f"no connection to the {role} at {location}: {cause}") from error
+    return Session(client, seconds)
+
+
+def _is_relevant(record: logging.LogRecord) -> bool:
+    """Drop the harmless warning that nats-py causes when a TLS connection closes."""
+    return "eof_received()" not in record.getMessage()
+
+
+def describe_error(error: Exception) -> str:
+    """Return the message of a nats-py or network error."""
+    if isinstance(error, ConnectionRefusedError):
+        return "nothing is listening there"
+    if isinstance(error, TimeoutError):
+        return "timed out"
+    return str(error).removeprefix("nats: ") or type(error).__name__
 
 
 async def run_interruptibly(operation: Coroutine[object, object, T]) -> T:
@@ -84,21 +137,3 @@ async def run_interruptibly(operation: Coroutine[object, object, T]) -> T:
         return await operation
     finally:
         repeating.cancel()
-
-
-def write_stdout(line: str) -> None:
-    """Write text to stdout and flush it."""
-    sys.stdout.write(line)
-    sys.stdout.flush()
-
-
-def confirm(values: Values, question: str) -> None:
-    """Prompt for confirmation unless --force is set. Raise `CommandError` if it is not given."""
-    if get_bool(values, "force"):
-        return
-    if not sys.stdin.isatty():
-        raise CommandError("cannot ask for confirmation without a terminal")
-    sys.stdout.write(f"? {question} (y/N) ")
-    sys.stdout.flush()
-    if not sys.stdin.readline().strip().lower().startswith("y"):
-        raise CommandError("not confirmed: nothing was changed")
