@@ -382,9 +382,9 @@ def test_timers_flag_selects_raft_timers(name, timers):
 @pytest.mark.parametrize(
     ("words", "message"),
     [
-        (["--routes", THREE], "solicited routes require cluster capabilities, e.g. --cluster"),
-        (["--cluster_name", "c"], "cluster capabilities, e.g. --cluster"),
-        (["--timers", "nats"], "cluster capabilities, e.g. --cluster"),
+        (["--routes", THREE], "need a peer address: add --cluster"),
+        (["--cluster_name", "c"], "need a peer address: add --cluster"),
+        (["--timers", "nats"], "need a peer address: add --cluster"),
         ([*JOINED[2:], "--routes", THREE], "a server name: -n or --server_name"),
         ([*JOINED[:2], *JOINED[4:], "--routes", THREE], "a name: --cluster_name"),
         ([*JOINED], "requires configured routes: --routes, or --cluster_size 1"),

@@ -129,8 +129,7 @@ def apply_flags(flag_values: dict[str, str | int | bool], values: dict[str, obje
     if not cluster_flags:
         return
     if from_file is None and "cluster_listen" not in cluster_flags:
-        subject = "solicited routes require" if "routes" in cluster_flags else "this flag requires"
-        raise ClusterError(f"{subject} cluster capabilities, e.g. --cluster nats://127.0.0.1:6222")
+        raise ClusterError("cluster flags need a peer address: add --cluster nats://HOST:PORT")
     settings = from_file or ClusterSettings()
     overrides: dict[str, object] = {}
     for name, value in cluster_flags.items():
