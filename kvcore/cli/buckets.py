@@ -15,7 +15,7 @@ from kvcore.cli.arguments import (
     confirm,
     read_duration,
 )
-from kvcore.cli.session import CommandError, JsonResponse, Session
+from kvcore.cli.session import CliSession, CommandError, JsonResponse
 from kvcore.jetstream.go_format import format_duration
 from kvcore.limits import SECOND_NS
 
@@ -26,7 +26,7 @@ _METADATA = typer.Option(metavar="NAME=VALUE", help="Set a label; NAME= removes 
 
 
 async def add(
-    session: Session,
+    session: CliSession,
     bucket: Bucket,
     *,
     history: Annotated[int, _HISTORY] = 1,
@@ -54,7 +54,7 @@ async def add(
 
 
 async def edit(
-    session: Session,
+    session: CliSession,
     bucket: Bucket,
     *,
     history: Annotated[int | None, _HISTORY] = None,
@@ -97,7 +97,7 @@ def _merge_metadata(current: dict[str, str], labels: list[str]) -> dict[str, str
     return merged
 
 
-async def info(session: Session, bucket: Bucket) -> None:
+async def info(session: CliSession, bucket: Bucket) -> None:
     """Print a bucket's settings, size and replicas."""
     stream = await session.call(f"STREAM.INFO.KV_{bucket}")
     config, cluster = stream["config"], stream.get("cluster")
@@ -126,7 +126,7 @@ def _format_size(stream: JsonResponse) -> str:
 
 
 async def ls(
-    session: Session,
+    session: CliSession,
     bucket: Annotated[
         str | None, typer.Argument(callback=check_bucket, help="List this bucket's keys.")
     ] = None,
@@ -151,7 +151,7 @@ async def ls(
 
 
 async def delete(
-    session: Session,
+    session: CliSession,
     bucket: Bucket,
     key: Annotated[
         str | None, typer.Argument(callback=check_key, help="Omit it to delete the bucket.")

@@ -25,7 +25,7 @@ from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
 
 from kvcore.cli.copy_source import GAP_KEY, CopiedMessage, check_key
-from kvcore.cli.session import ApiCallError, CommandError, Session
+from kvcore.cli.session import ApiCallError, CliSession, CommandError
 from kvcore.limits import MIB, MINUTE_NS, SECOND_NS, Nanos
 
 BATCH = 500
@@ -42,7 +42,7 @@ _V1_TOKENS = 9  # in an ack subject without domain and account
 
 
 async def read_messages(
-    client: Client, session: Session, stream: str, start: int
+    client: Client, session: CliSession, stream: str, start: int
 ) -> AsyncGenerator[CopiedMessage, None]:
     """Yield the stream's messages from sequence `start` onward."""
     config = {
@@ -92,7 +92,7 @@ async def read_messages(
                 await session.call(f"CONSUMER.DELETE.{stream}.{consumer['name']}")
 
 
-async def _fetch_last_seq(session: Session, stream: str, start: int) -> int:
+async def _fetch_last_seq(session: CliSession, stream: str, start: int) -> int:
     """Return the stream's last sequence, or 0 if it has no message at or after `start`."""
     try:
         body = {"seq": start, "next_by_subj": ">"}

@@ -23,7 +23,14 @@ from kvcore.cli import copy_config
 from kvcore.cli.copy_messages import REPLY_TIMEOUT_SECONDS, Writer, read_messages
 from kvcore.cli.copy_source import GAP_KEY, Comparison, CopiedMessage, Source, compare
 from kvcore.cli.progress import ProgressBars
-from kvcore.cli.session import NO_STREAM, ApiCallError, CommandError, JsonResponse, Session, connect
+from kvcore.cli.session import (
+    NO_STREAM,
+    ApiCallError,
+    CliSession,
+    CommandError,
+    JsonResponse,
+    connect,
+)
 from kvcore.jetstream.go_format import parse_rfc3339
 from kvcore.limits import Nanos
 
@@ -40,7 +47,7 @@ class ServerBucket:
         self._url = url
         self._stream = f"KV_{bucket}"
         self._clock_offset: Nanos = 0  # how far the server's clock is ahead of ours
-        self._session: Session | None = None
+        self._session: CliSession | None = None
 
     @property
     def client(self) -> Client:
@@ -48,7 +55,7 @@ class ServerBucket:
         return self._api.client
 
     @property
-    def _api(self) -> Session:
+    def _api(self) -> CliSession:
         assert self._session is not None
         return self._session
 

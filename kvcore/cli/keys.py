@@ -20,7 +20,7 @@ from nats.js.api import DeliverPolicy, RawStreamMsg
 from nats.js.errors import KeyWrongLastSequenceError, NotFoundError
 
 from kvcore.cli.arguments import Bucket, Force, Key, Pattern, allow_interrupt, confirm
-from kvcore.cli.session import CommandError, Session
+from kvcore.cli.session import CliSession, CommandError
 
 _TIME_FORMAT = "%Y-%m-%d %H:%M:%S"
 _REVISION_MAX = 2**63 - 1
@@ -41,14 +41,14 @@ Value = Annotated[
 ]
 
 
-async def put(session: Session, bucket: Bucket, key: Key, value: Value = None) -> None:
+async def put(session: CliSession, bucket: Bucket, key: Key, value: Value = None) -> None:
     """Set a key's value."""
     kv = await session.js.key_value(bucket)
     await kv.put(key, _read_value(value))
     typer.echo(os.fsencode(value or ""))
 
 
-async def create(session: Session, bucket: Bucket, key: Key, value: Value = None) -> None:
+async def create(session: CliSession, bucket: Bucket, key: Key, value: Value = None) -> None:
     """Set a key's value, unless it already has one."""
     kv = await session.js.key_value(bucket)
     data = _read_value(value)
@@ -61,7 +61,7 @@ async def create(session: Session, bucket: Bucket, key: Key, value: Value = None
 
 
 async def update(
-    session: Session,
+    session: CliSession,
     bucket: Bucket,
     key: Key,
     value: Annotated[str, typer.Argument(help="The new value.")],
@@ -76,7 +76,7 @@ async def update(
     typer.echo(os.fsencode(value))
 
 
-async def purge(session: Session, bucket: Bucket, key: Key, *, force: Force = False) -> None:
+async def purge(session: CliSession, bucket: Bucket, key: Key, *, force: Force = False) -> None:
     """Replace all revisions of a key with a tombstone."""
     kv = await session.js.key_value(bucket)
     confirm(f"delete the key {key} and its history", force=force)
@@ -84,7 +84,7 @@ async def purge(session: Session, bucket: Bucket, key: Key, *, force: Force = Fa
 
 
 async def get(
-    session: Session,
+    session: CliSession,
     bucket: Bucket,
     key: Key,
     *,
@@ -107,7 +107,7 @@ async def get(
 
 
 async def _fetch(
-    session: Session, bucket: str, key: str, revision: int | None = None, *, direct: bool = False
+    session: CliSession, bucket: str, key: str, revision: int | None = None, *, direct: bool = False
 ) -> RawStreamMsg | None:
     subject = f"$KV.{bucket}.{key}"
     try:
@@ -119,18 +119,18 @@ async def _fetch(
     return message if message.subject == subject else None
 
 
-async def history(session: Session, bucket: Bucket, key: Pattern) -> None:
+async def history(session: CliSession, bucket: Bucket, key: Pattern) -> None:
     """Print a key's retained revisions, oldest first."""
     if not await _consume(session, bucket, key, _print_revision, DeliverPolicy.ALL):
         raise CommandError(f"the key {key} has no revisions")
 
 
-async def watch(session: Session, bucket: Bucket, pattern: Pattern = ">") -> None:
+async def watch(session: CliSession, bucket: Bucket, pattern: Pattern = ">") -> None:
     """Print the current values and then each change, until Ctrl-C."""
     await _consume(session, bucket, pattern, _print_revision, follow=True)
 
 
-async def list_keys(session: Session, bucket: str, pattern: str) -> None:
+async def list_keys(session: CliSession, bucket: str, pattern: str) -> None:
     """Print the matching keys that have a value, in sorted order."""
     operations: dict[str, str] = {}
 
@@ -144,7 +144,7 @@ async def list_keys(session: Session, bucket: str, pattern: str) -> None:
 
 
 async def _consume(
-    session: Session,
+    session: CliSession,
     bucket: str,
     pattern: str,
     handle: Callable[[str, Msg], None],

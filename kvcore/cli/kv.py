@@ -21,8 +21,8 @@ from kvcore.cli.session import (
     NO_STREAM,
     UNAVAILABLE,
     ApiCallError,
+    CliSession,
     CommandError,
-    Session,
     connect,
     describe_error,
     run_interruptibly,
@@ -110,7 +110,7 @@ async def _open_session(
             "--timeout", envvar="NATS_TIMEOUT", help="Give up on a request after this long."
         ),
     ] = "5s",
-) -> Session:
+) -> CliSession:
     seconds = read_duration(duration) / SECOND_NS
     if not seconds:
         raise CommandError("--timeout must be greater than 0")
@@ -138,7 +138,7 @@ def _with_session(command: Callable[..., Awaitable[None]]) -> Callable[..., None
     return run
 
 
-def _explain(error: Exception, session: Session, bucket: str) -> str:
+def _explain(error: Exception, session: CliSession, bucket: str) -> str:
     is_missing = getattr(error, "err_code", None) == NO_STREAM
     if is_missing or isinstance(error, js_errors.BucketNotFoundError):
         return f"there is no bucket {bucket}"

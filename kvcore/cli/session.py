@@ -34,7 +34,7 @@ class ApiCallError(CommandError):
         super().__init__(f"the server returned an error: {self.description}")
 
 
-class Session:
+class CliSession:
     """An open connection. `timeout` limits each request, in seconds."""
 
     def __init__(self, client: Client, timeout: float) -> None:
@@ -62,7 +62,9 @@ class Session:
         return f"no reply: {describe_error(error)}" if error else _NO_REPLY
 
 
-async def connect(urls: str, seconds: float, role: str = "server", **login: str | None) -> Session:
+async def connect(
+    urls: str, seconds: float, role: str = "server", **login: str | None
+) -> CliSession:
     """Connect to one of the comma-separated `urls`, or raise `CommandError`.
 
     `login` holds `user`, `password` and `token`. The environment supplies missing ones, unless a
@@ -100,7 +102,7 @@ async def connect(urls: str, seconds: float, role: str = "server", **login: str 
         if causes:
             await client.close()  # a rejected login leaves the socket open
         raise CommandError(f"no connection to the {role} at {location}: {cause}") from error
-    return Session(client, seconds)
+    return CliSession(client, seconds)
 
 
 def _is_relevant(record: logging.LogRecord) -> bool:
