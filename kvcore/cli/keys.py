@@ -167,7 +167,12 @@ async def _consume(
     total = pending = consumer.num_pending + consumer.delivered.consumer_seq
     try:
         while follow or pending:
-            message = await subscription.next_msg(timeout=None if follow else session.timeout)
+            try:
+                message = await subscription.next_msg(timeout=session.timeout)
+            except TimeoutError:
+                if follow:  # older versions of nats-py notice a disconnect only after a timeout
+                    continue
+                raise
             handle(message.subject.removeprefix(prefix), message)
             pending = message.metadata.num_pending
     finally:

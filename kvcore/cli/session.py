@@ -99,7 +99,7 @@ async def connect(
     except (OSError, ValueError, nats.errors.Error) as error:
         location = re.sub(r"[^/]*@", "", urls)
         cause = describe_error(causes[-1] if causes else error)
-        if causes:
+        if causes and not isinstance(error, nats.errors.NoServersError):
             await client.close()  # a rejected login leaves the socket open
         raise CommandError(f"no connection to the {role} at {location}: {cause}") from error
     return CliSession(client, seconds)
