@@ -60,4 +60,4 @@ jobs:
     uses: ./.github/workflows/with-tools.yml
     with:
       make-args: test-slow ${{ inputs.make-args }}
-      minutes: 60
+      minutes: 90
