@@ -3,7 +3,7 @@
 from typing import Annotated
 
 import typer
-from nats.js.api import DiscardPolicy, StorageType
+from nats.js.api import StorageType
 
 from kvcore.cli import keys
 from kvcore.cli.arguments import (
@@ -17,7 +17,6 @@ from kvcore.cli.arguments import (
 )
 from kvcore.cli.session import CliSession, CommandError, JsonResponse
 from kvcore.jetstream.go_format import format_duration
-from kvcore.limits import SECOND_NS
 
 _HISTORY = typer.Option(min=1, max=64, help="Revisions that each key retains.")
 _REPLICAS = typer.Option(min=1, max=5, help="Servers that hold the bucket.")
@@ -36,20 +35,21 @@ async def add(
     metadata: Annotated[list[str] | None, _METADATA] = None,
 ) -> None:
     """Create a bucket, with direct gets enabled."""
-    # In older versions of nats-py, `create_key_value` can't set metadata.
-    await session.js.add_stream(
-        name=f"KV_{bucket}",
-        subjects=[f"$KV.{bucket}.>"],
-        max_msgs_per_subject=history,
-        num_replicas=replicas,
-        max_age=read_duration(ttl) / SECOND_NS,
-        storage=storage,
-        metadata=_merge_metadata({}, metadata or []),
-        discard=DiscardPolicy.NEW,
-        allow_direct=True,
-        allow_rollup_hdrs=True,
-        deny_delete=True,
-    )
+    # nats-py takes the TTL as a float, and would turn 4.1s into 4.099999999s.
+    config = {
+        "name": f"KV_{bucket}",
+        "subjects": [f"$KV.{bucket}.>"],
+        "max_msgs_per_subject": history,
+        "num_replicas": replicas,
+        "max_age": read_duration(ttl),
+        "storage": storage.value,
+        "metadata": _merge_metadata({}, metadata or []),
+        "discard": "new",
+        "allow_direct": True,
+        "allow_rollup_hdrs": True,
+        "deny_delete": True,
+    }
+    await session.call(f"STREAM.CREATE.KV_{bucket}", config)
     await info(session, bucket)
 
 

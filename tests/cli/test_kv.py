@@ -147,6 +147,11 @@ def test_add_applies_its_options(kv):
     assert call_api("STREAM.INFO")["config"]["allow_direct"]
 
 
+def test_add_sets_the_exact_ttl(kv):
+    kv("del b -f")
+    assert " 4.1s\n" in kv("add b --ttl 4.1s")
+
+
 def test_edit_keeps_other_settings(kv):
     config = configure(
         consumer_limits={"max_ack_pending": 7},
