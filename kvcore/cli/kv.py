@@ -144,15 +144,17 @@ def _explain(error: Exception, session: CliSession, bucket: str) -> str:
         return f"there is no bucket {bucket}"
     match error:
         case TimeoutError():
-            return session.explain_timeout()
+            text = session.explain_timeout()
         case nats.errors.MaxPayloadError():
-            return f"the value exceeds the server's limit of {session.client.max_payload} bytes"
+            text = f"the value exceeds the server's limit of {session.client.max_payload} bytes"
+        case js_errors.BadBucketError():
+            text = f"the stream KV_{bucket} is not a bucket: it has no history limit"
+        case js_errors.NoStreamResponseError():
+            text = f"can't write to {bucket}: it has no leader (is a quorum up?), or is a mirror"
         case js_errors.APIError(description=str(description)):
-            return f"the server returned an error: {description}"
-        case (
-            nats.errors.NoRespondersError()
-            | js_errors.NoStreamResponseError()
-            | js_errors.ServiceUnavailableError()
-        ):
-            return UNAVAILABLE
-    return describe_error(error)
+            text = f"the server returned an error: {description}"
+        case nats.errors.NoRespondersError() | js_errors.ServiceUnavailableError():
+            text = UNAVAILABLE
+        case _:
+            text = describe_error(error)
+    return text

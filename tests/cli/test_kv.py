@@ -130,6 +130,16 @@ def test_failure_prints_one_line_and_changes_nothing(kv, line, message):
     assert (kv("info b"), kv("ls")) == before
 
 
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [({}, "not a bucket"), ({"max_msgs_per_subject": 1, "mirror": {"name": "KV_a"}}, "a mirror")],
+)
+def test_put_explains_why_a_stream_takes_no_writes(kv, settings, message):
+    kv("del b -f")
+    call_api("STREAM.CREATE", {"name": "KV_b"} | settings)
+    assert message in kv("put b k v", fails=True)
+
+
 def test_terminal_user_must_confirm_deletion_and_supply_a_value(kv):
     kv("add c")
     assert "no value" in kv("put c k", is_terminal=True, fails=True)
