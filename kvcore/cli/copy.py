@@ -21,6 +21,7 @@ from typing import Protocol
 import nats.errors
 
 from kvcore.cli import copy_config
+from kvcore.cli.arguments import check_bucket
 from kvcore.cli.copy_file import FileBucket, FileTarget
 from kvcore.cli.copy_server import ServerBucket, ServerTarget
 from kvcore.cli.copy_source import Source
@@ -46,6 +47,7 @@ def copy(source: str, target: str, bucket: str, *, replicas: int | None, may_rep
     """Copy a bucket and return the exit code: 0 if the copy is complete, otherwise 1."""
     bars = ProgressBars()
     try:
+        check_bucket(bucket)
         reader = _build_source(source, bucket)
         writer = _build_target(target, bucket, bars, replicas=replicas, may_replace=may_replace)
         summary = asyncio.run(run_interruptibly(_copy(reader, writer, bars)))

@@ -115,6 +115,12 @@ def test_copy_rejects_pipe_target():
     assert done.stderr == ("kvcore copy: cannot copy through a pipe: specify a file name\n")
 
 
+def test_copy_rejects_invalid_bucket_name():
+    done = kvcore("copy", "--from", "nats://127.0.0.1:9", "--to", "x.kvcopy", "b.kvcopy")
+    assert done.returncode == 1
+    assert "invalid bucket name" in done.stderr
+
+
 def test_copy_connection_error_redacts_password():
     done = kvcore("copy", "--from", "nats://ann:Secret123@127.0.0.1:9", "--to", "x.kvcopy", "b")
     assert done.returncode == 1
