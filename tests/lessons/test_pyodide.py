@@ -32,9 +32,11 @@ def test_each_lesson_runs_to_its_end(lesson, record_property):
     [
         "01 or 05",
         pytest.param("00 or 02 or 03 or 08", marks=pytest.mark.repeat),
-        pytest.param("09 or 04 or 15 or 10", marks=pytest.mark.repeat),
+        pytest.param("04 or 15", marks=pytest.mark.repeat),
+        pytest.param("09 or 10", marks=pytest.mark.repeat),
         pytest.param("06 or 07 or 11", marks=pytest.mark.repeat),
-        pytest.param("12 or 13 or 17 or 18 or build or extra", marks=pytest.mark.repeat),
+        pytest.param("12 or 13 or 17 or 18 or extra", marks=pytest.mark.repeat),
+        pytest.param("build", marks=pytest.mark.repeat),
         pytest.param("14", marks=pytest.mark.repeat),
         pytest.param("16", marks=pytest.mark.soak),  # two minutes
     ],
