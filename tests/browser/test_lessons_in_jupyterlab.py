@@ -108,6 +108,11 @@ def rerun(place, button):
     if button:
         place.get_by_role("button", name=button).click()
     expect(plot).not_to_have_attribute("src", before, timeout=1000 * PAGE_S)
+    if button:
+        # The first plot pushes later widgets down, so a click during its layout would miss them.
+        expect(place.get_by_role("button", name=button)).to_be_enabled(timeout=1000 * PAGE_S)
+        plot.evaluate("image => image.decode()")
+        plot.hover()  # waits until its position is stable
 
 
 def perform_click(place, click: Click):
