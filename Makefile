@@ -54,7 +54,7 @@ help:
 	@echo "make test-slow          run the other tests of a CI run, about 40 minutes on two cores;"
 	@echo "                        uses nats-server, Docker, Node and Chromium if available"
 	@echo "make test-all           run both"
-	@echo "make test-repeats       repeat tests with more seeds, lessons and servers, about 20 minutes"
+	@echo "make test-repeats       repeat tests with more seeds, lessons and servers, up to an hour"
 	@echo "make soak               run the repeats and the longest tests, hours"
 	@echo "                        (SEEDS=200-1200: only fault injection, with these seeds)"
 	@echo "make lint               check formatting, spelling, imports and types"
