@@ -4,6 +4,7 @@ import-linter checks layers and import cycles (`pyproject.toml`).
 """
 
 import ast
+import re
 from collections import defaultdict
 from functools import cache
 from pathlib import Path
@@ -113,3 +114,13 @@ def test_class_names_are_unique():
             if isinstance(node, ast.ClassDef):
                 modules_by_class[node.name].append(module)
     assert {name: modules for name, modules in modules_by_class.items() if len(modules) > 1} == {}
+
+
+def test_no_test_module_is_imported():
+    pattern = re.compile(r"^ *(?:from|import) tests\b.*[. ](?:test_\w+|conftest)\b.*", re.MULTILINE)
+    violations = [
+        f"{path.name}: {line}"
+        for path in sorted(Path(__file__).parent.rglob("*.py"))
+        for line in pattern.findall(path.read_text("utf-8"))
+    ]
+    assert violations == [], "move shared helpers to tests/support"

@@ -7,7 +7,7 @@ from pathlib import Path
 import nbformat
 import pytest
 
-from tests.lessons.test_structure import LESSONS
+from tests.support.lesson_files import LESSONS
 from tests.support.notebook import differences, run
 from tests.support.require import require
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.chromium import FLAGS
 from tests.support.jupyterlab import Lab
 from tests.support.require import find, require
 from tests.support.wait import HANG_S, PAGE_S
@@ -19,10 +20,6 @@ ROOT = Path(__file__).parents[2]
 SCREENSHOTS = Path(os.environ.get("KVCORE_SCREENSHOTS", ROOT / ".pytest_cache" / "screenshots"))
 EXPOSE = "--expose-app-in-browser"  # exposes window.jupyterapp to the tests
 _SHOWN_CHARACTERS = 3_000
-FLAGS = [
-    *("--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync"),
-    *("--disable-background-networking", "--disable-component-update"),
-]
 
 
 def free_port() -> int:

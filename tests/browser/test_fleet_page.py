@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
-from tests.browser.conftest import FLAGS
+from tests.support.chromium import FLAGS
 from tests.support.fleet_example import FleetExample
 from tests.support.wait import PAGE_S
 

@@ -7,7 +7,7 @@ import nbformat
 import pytest
 
 from kvcore.lessons import notebooks, number
-from tests.browser.conftest import FLAGS
+from tests.support.chromium import FLAGS
 from tests.support.notebook import run
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("lesson-players")]

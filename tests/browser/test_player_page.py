@@ -14,7 +14,7 @@ from kvcore.player.page import bundle_scripts
 from kvcore.player.state import apply, state_after
 from kvcore.sim.simulation import Simulation
 from kvcore.viz.palette import get_term_tint
-from tests.browser.conftest import FLAGS
+from tests.support.chromium import FLAGS
 from tests.support.colors import named
 from tests.support.observed_run import observe_run
 

@@ -9,10 +9,10 @@ import pytest
 import kvcore.lab
 import kvcore.testing
 from kvcore.lessons import find_lesson, lessons, locate, notebooks
-from tests.browser.conftest import FLAGS, ROOT
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
+from tests.support.chromium import FLAGS
 from tests.support.jupyterlab import Lab
-from tests.support.require import find, program, require
+from tests.support.require import ROOT, find, program, require
 from tests.support.static_host import static_host
 from tests.support.wait import HANG_S, PAGE_S
 

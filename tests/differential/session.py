@@ -19,7 +19,7 @@ from nats.aio.msg import Msg
 from nats.js import api
 
 from tests.differential.script import CODE, Latest, Op, Script, Seq, Subject
-from tests.interop.records import walk
+from tests.support.call_records import walk
 
 CALL_S = 60.0  # an answer takes milliseconds
 STEP_S = 3 * CALL_S  # a step may be several calls

@@ -5,7 +5,7 @@ import pytest
 from tests.differential.comparer import LATE, Comparer
 from tests.differential.script import Op
 from tests.differential.session import NotYetError, Step
-from tests.interop.records import walk
+from tests.support.call_records import walk
 
 LATE_KINDS = [NotYetError("d1: never heard the last"), TimeoutError()]
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from kvcore.storage.marker import MARKER
-from tests.durability.test_cluster_stores import bucket, put, request_until_ok, wait_for_replicas
+from tests.support.bucket_requests import bucket, put, request_until_ok, wait_for_replicas
 from tests.support.real_cluster import ConfiguredCluster
 from tests.support.servers import ServerFailedError
 from tests.support.stores import read_files

@@ -1,8 +1,8 @@
 """Acknowledged writes survive SIGKILL of one, two or all three servers under load.
 
-The workload and checker come from `load.py`. Each round kills some servers, including the client's,
-while writes are in flight. After the restart, the bucket must hold every acknowledged write. Each
-server then becomes leader in turn, and all three must return the same messages.
+The workload and checker come from `support/write_load.py`. Each round kills some servers, including
+the client's, while writes are in flight. After the restart, the bucket must hold every acknowledged
+write. Each server then becomes leader in turn, and all three must return the same messages.
 
 The last test acknowledges writes before fsync, to show that the checker can fail.
 """
@@ -18,7 +18,10 @@ import pytest
 
 from kvcore.cluster.credentials import Credentials
 from kvcore.cluster.local.process_group import ProcessGroup
-from tests.durability.load import (
+from tests.support.raw_client import RawClient
+from tests.support.require import require
+from tests.support.wait import eventually
+from tests.support.write_load import (
     CONFIG,
     STREAM,
     Load,
@@ -28,9 +31,6 @@ from tests.durability.load import (
     read_after_expiry,
     read_all_messages,
 )
-from tests.support.raw_client import RawClient
-from tests.support.require import require
-from tests.support.wait import eventually
 
 pytestmark = pytest.mark.slow
 

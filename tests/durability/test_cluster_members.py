@@ -5,7 +5,7 @@ from typing import Self
 
 import pytest
 
-from tests.durability.test_cluster_stores import bucket, request_until_ok, wait_for_replicas
+from tests.support.bucket_requests import bucket, request_until_ok, wait_for_replicas
 from tests.support.real_cluster import ConfiguredCluster, cluster
 from tests.support.wait import HANG_S, eventually
 

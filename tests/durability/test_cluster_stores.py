@@ -12,6 +12,7 @@ from random import Random
 import pytest
 
 from tests.support import servers as one_server
+from tests.support.bucket_requests import bucket, put, request_until_ok, wait_for_replicas
 from tests.support.raw_client import RawClient
 from tests.support.real_cluster import ConfiguredCluster, cluster
 from tests.support.require import require
@@ -20,44 +21,6 @@ from tests.support.stores import read_files
 from tests.support.wait import HANG_S, eventually
 
 pytestmark = pytest.mark.slow
-
-
-def put(servers: ConfiguredCluster, name: str, key: str, value: bytes) -> int:
-    """Retry a put until it is acknowledged, and return its revision."""
-
-    def try_put() -> int:
-        answer = servers.ask(name, f"$KV.b.{key}", value, prefix="", within=2.0) or {}
-        return int(answer.get("seq", 0))
-
-    return int(eventually(try_put, what=f"{key} is put"))
-
-
-def bucket(replicas: int) -> dict[str, object]:
-    return {
-        "name": "KV_b", "subjects": ["$KV.b.>"], "num_replicas": replicas, "allow_direct": True,
-        "max_msgs_per_subject": 1, "deny_delete": True, "allow_rollup_hdrs": True,
-        "discard": "new",
-    }  # fmt: skip
-
-
-def request_until_ok(servers: ConfiguredCluster, name: str, verb: str, body: object = None) -> dict:
-    """Retry an API request until it succeeds, and return the reply."""
-
-    def try_request() -> dict | None:
-        answer = servers.ask(name, verb, body, within=2.0)
-        return answer if answer and "type" in answer and "error" not in answer else None
-
-    return eventually(try_request, what=verb)
-
-
-def wait_for_replicas(servers: ConfiguredCluster, name: str, others: int) -> None:
-    def are_all_current() -> bool:
-        found = request_until_ok(servers, name, "STREAM.INFO.KV_b")["cluster"]
-        followers = found.get("replicas", [])
-        is_whole = len(followers) == others and all(each["current"] for each in followers)
-        return is_whole and bool(found.get("leader"))
-
-    eventually(are_all_current, what="all replicas are current")
 
 
 def transfer_leadership(servers: ConfiguredCluster, name: str) -> None:

@@ -14,10 +14,10 @@ from kvcore.server.sync_report import ReportedFiles, SyncReport, truncate_unsync
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch
 from kvcore.storage.files import OsFileSystem
-from tests.durability.load import LostError, Model
-from tests.durability.test_kill import kill_and_check
+from tests.support.kill_rounds import kill_and_check
 from tests.support.require import require
 from tests.support.servers import ServerUnderTest
+from tests.support.write_load import LostError, Model
 
 pytestmark = pytest.mark.slow
 

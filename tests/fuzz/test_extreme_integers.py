@@ -13,8 +13,8 @@ from kvcore.jetstream.stream.config import StreamConfig
 from kvcore.jetstream.stream.consumer_config import RequestedConsumer
 from kvcore.limits import MILLISECOND_NS, SECOND_NS
 from kvcore.node.monitor.request import QUERY_OPTIONS, MonitorQueryError, from_url
-from tests.fuzz.generator import EXTREMES, LARGE
 from tests.support.cluster_harness import ClusterHarness
+from tests.support.fuzz_input import EXTREMES, LARGE
 from tests.support.node_harness import NodeHarness
 from tests.support.seeds import seeds
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.fuzz.blaster import blast
-from tests.fuzz.generator import Generator
+from tests.support.fuzz_input import Generator
 from tests.support.raw_client import RawClient
 from tests.support.require import require
 from tests.support.servers import ServerUnderTest, running

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from nats.aio.msg import Msg
 
 from tests.interop.consumer_cases import MS, RecordingStreamClient
-from tests.interop.records import Case, Recorder
+from tests.support.call_records import Case, Recorder
 from tests.support.wait import HANG_S
 
 ADVISORY_CASES: dict[str, Case] = {}

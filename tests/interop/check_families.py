@@ -1,6 +1,6 @@
 """The CLI's check and bench commands with every flag, and their allowed differences."""
 
-from tests.interop.transcript import Difference, Run, Step
+from tests.support.cli_transcript import Difference, Run, Step
 
 R = Run
 

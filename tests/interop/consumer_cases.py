@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from nats.aio.msg import Msg
 
-from tests.interop.records import CALL_S, Case, Recorder
+from tests.support.call_records import CALL_S, Case, Recorder
 from tests.support.wait import HANG_S
 
 CONSUMER_CASES: dict[str, Case] = {}

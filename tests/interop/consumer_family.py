@@ -1,6 +1,6 @@
 """The `nats consumer` commands to compare, and their allowed differences."""
 
-from tests.interop.transcript import Difference, Run, Step
+from tests.support.cli_transcript import Difference, Run, Step
 
 R = Run
 

@@ -8,7 +8,7 @@ from tests.interop.check_families import CHECK_DIFFERENCES
 from tests.interop.consumer_family import CONSUMER_DIFFERENCES
 from tests.interop.server_family import SERVER_DIFFERENCES
 from tests.interop.stream_families import STREAM_DIFFERENCES
-from tests.interop.transcript import Difference
+from tests.support.cli_transcript import Difference
 
 CLOCK = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d"
 ISO = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z"

@@ -8,7 +8,7 @@ from tests.interop.check_families import BENCH_ALL, CHECKS
 from tests.interop.consumer_family import CONSUMER
 from tests.interop.server_family import SERVER, SERVER_CONFIG
 from tests.interop.stream_families import CONSUMER_ADD, STREAM_ADD, STREAM_EDIT
-from tests.interop.transcript import Run, Step, Until, Watch
+from tests.support.cli_transcript import Run, Step, Until, Watch
 
 R = Run
 

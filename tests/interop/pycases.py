@@ -6,7 +6,7 @@ read a clock or open a socket.
 
 from nats.js import api
 
-from tests.interop.records import CALL_S, Case, Recorder
+from tests.support.call_records import CALL_S, Case, Recorder
 
 CASES: dict[str, Case] = {}
 LAST_CASES: dict[str, Case] = {}  # these look at the whole server, so they run alone, later

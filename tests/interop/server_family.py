@@ -4,7 +4,7 @@ nats-server restricts most of them to the system account, so both servers have o
 `server info` and `server request` is compared as JSON in test_monitoring.py.
 """
 
-from tests.interop.transcript import Difference, Run, Step
+from tests.support.cli_transcript import Difference, Run, Step
 
 R = Run
 ADMIN = "--user admin --password admin"

@@ -1,6 +1,6 @@
 """The CLI's stream and consumer commands with every flag, and their allowed differences."""
 
-from tests.interop.transcript import Difference, Run, Step, Until
+from tests.support.cli_transcript import Difference, Run, Step, Until
 
 R = Run
 

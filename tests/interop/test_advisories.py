@@ -14,7 +14,7 @@ import pytest
 
 from kvcore.sim.simulation import Simulation
 from tests.interop.advisory_cases import ADVISORY_CASES
-from tests.interop.records import Allowed, Fact, compare, record, unused
+from tests.support.call_records import Allowed, Fact, compare, record, unused
 from tests.support.require import program, require
 from tests.support.servers import running
 from tests.support.wait import eventually

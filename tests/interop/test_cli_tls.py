@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.interop.differences import DIFFERENCES
-from tests.interop.transcript import CliRecorder, Masks, Run, TranscriptEntry, compare
 from tests.support.certificates import Authority
+from tests.support.cli_transcript import CliRecorder, Masks, Run, TranscriptEntry, compare
 from tests.support.require import require
 from tests.support.servers import running
 

@@ -16,7 +16,7 @@ import pytest
 
 from tests.interop.differences import DIFFERENCES
 from tests.interop.families import CONFIGS, FAMILIES
-from tests.interop.transcript import CliRecorder, Masks, TranscriptEntry, compare
+from tests.support.cli_transcript import CliRecorder, Masks, TranscriptEntry, compare
 from tests.support.require import require
 from tests.support.servers import running
 

@@ -16,7 +16,7 @@ from typing import Protocol
 import nats
 import pytest
 
-from tests.interop.walks import build_node
+from tests.support.client_builds import build_node
 from tests.support.real_cluster import ConfiguredCluster, cluster
 from tests.support.require import program, require
 from tests.support.wait import HANG_S, eventually

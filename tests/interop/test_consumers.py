@@ -13,7 +13,7 @@ import pytest
 
 from kvcore.sim.simulation import Simulation
 from tests.interop.consumer_cases import CONSUMER_CASES, RESTART_CASES
-from tests.interop.records import Allowed, Fact, compare, record, unused
+from tests.support.call_records import Allowed, Fact, compare, record, unused
 from tests.support.require import require
 from tests.support.servers import running
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.transcript import Masks, TranscriptEntry, compare
 from tests.interop.walks import GO, NODE, Program, case_of
 from tests.support.certificates import Authority
+from tests.support.cli_transcript import Masks, TranscriptEntry, compare
 from tests.support.servers import running
 
 pytestmark = pytest.mark.nats

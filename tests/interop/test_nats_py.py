@@ -13,7 +13,7 @@ import pytest
 
 from kvcore.sim.simulation import Simulation
 from tests.interop.pycases import CASES, LAST_CASES
-from tests.interop.records import Allowed, Case, Fact, compare, record, unused
+from tests.support.call_records import Allowed, Case, Fact, compare, record, unused
 from tests.support.require import require
 from tests.support.servers import running
 

@@ -11,7 +11,7 @@ from functools import cache
 import pytest
 
 from tests.interop.rawcases import FAMILIES, RawApiRequest
-from tests.interop.records import Allowed, Fact, compare, unused, walk
+from tests.support.call_records import Allowed, Fact, compare, unused, walk
 from tests.support.raw_client import Delivery, RawClient
 from tests.support.require import require
 from tests.support.servers import running

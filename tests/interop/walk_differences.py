@@ -3,7 +3,7 @@
 Every entry must be used. The programs mask timestamps and IDs themselves.
 """
 
-from tests.interop.transcript import Difference
+from tests.support.cli_transcript import Difference
 
 _ALWAYS: tuple[Difference, ...] = (
     Difference(

@@ -2,15 +2,13 @@
 
 import signal
 import sys
-from pathlib import Path
 
 import pytest
 
 import kvcourse
 from kvcore.lab import progress_file
 from kvcore.lab.checks import exercise
-
-SAMPLE = Path(__file__).parents[1] / "support" / "sample"
+from tests.support.grading import SAMPLE
 
 
 @pytest.fixture(autouse=True)

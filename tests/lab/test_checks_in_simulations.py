@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from kvcore.lab import check, show_trace
-from tests.lab.conftest import SAMPLE
+from tests.support.grading import SAMPLE
 from tests.support.kernel import Kernel
 
 ROOT = str(Path(__file__).resolve().parents[2])

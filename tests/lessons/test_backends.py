@@ -13,8 +13,8 @@ import pytest
 
 from kvcore.lessons import find_lesson, notebooks, number
 from kvcourse.exercises.lesson18_real_nats.comparison import EXPECTATIONS
-from tests.lessons.test_structure import read
 from tests.support import watch_marker
+from tests.support.lesson_files import read
 from tests.support.measurements import read_measurements
 from tests.support.notebook import run, text
 from tests.support.require import require

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from kvcore.lessons import COURSE
-from tests.lessons.test_structure import LESSONS, cells
+from tests.support.lesson_files import LESSONS, cells
 
 CLAIMS = yaml.safe_load((COURSE / "claims.yml").read_text(encoding="utf-8"))
 

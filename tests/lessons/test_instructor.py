@@ -6,8 +6,8 @@ import nbformat
 import pytest
 
 from kvcore.lessons import COURSE, PARTS, START_PAGE, find_lesson, number
-from tests.lessons.test_structure import LESSONS, NOTEBOOKS, cells
 from tests.support import grading
+from tests.support.lesson_files import LESSONS, NOTEBOOKS, cells
 from tests.support.sections import split_sections
 
 GUIDE = (COURSE / "INSTRUCTOR.md").read_text(encoding="utf-8")

@@ -4,7 +4,7 @@ import re
 
 import kvcore.lab
 from kvcore.lessons import COURSE, GLOSSARY, START_PAGE, find_lesson, lessons, locate
-from tests.lessons.test_structure import NOTEBOOKS, cells, each_notebook, read
+from tests.support.lesson_files import NOTEBOOKS, cells, each_notebook, read
 
 
 def read_prose(path):

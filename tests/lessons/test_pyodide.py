@@ -5,11 +5,11 @@ import sys
 
 import pytest
 
-from tests.sim.test_determinism import SCRIPT
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
 from tests.support.pyodide import run_in_pyodide, run_lesson_in_pyodide, run_tests_in_pyodide
 from tests.support.require import ROOT, require
 from tests.support.seeds import sample_notebooks
+from tests.support.traced_script import SCRIPT
 
 pytestmark = pytest.mark.slow
 

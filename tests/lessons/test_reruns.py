@@ -10,24 +10,13 @@ import nbformat
 import pytest
 
 from kvcore.lessons import find_lesson
-from tests.lessons.test_structure import read
-from tests.support.measurements import find_changed_results
+from tests.support.lesson_files import read
+from tests.support.measurements import find_problems
 from tests.support.notebook import run
 from tests.support.require import require_for
 from tests.support.seeds import sample_notebooks
 
 SEED = re.compile(r"(Cluster\.\w+\([^#\n]*\bseed=)\d+(?!.*#.*\bseed\b)")
-
-
-def find_problems(path, ran):
-    """Return the errors of a lesson's run, and the results that differ from the stored ones."""
-    errors = [
-        f"{cell.id}: {output.ename}: {output.evalue}"
-        for cell in ran.cells
-        for output in cell.get("outputs", [])
-        if output.output_type == "error"
-    ]
-    return errors + find_changed_results(read(path), ran)
 
 
 def read_with_seed(path, seed):

@@ -6,8 +6,8 @@ import re
 import pytest
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook
 
-from tests.lessons.test_reruns import find_problems
-from tests.lessons.test_structure import each_notebook, read, tags
+from tests.support.lesson_files import each_notebook, read, tags
+from tests.support.measurements import find_problems
 from tests.support.notebook import run
 from tests.support.require import require_for
 from tests.support.sections import SETUP, find_bound_names, find_inputs, split_sections

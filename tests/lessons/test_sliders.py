@@ -7,7 +7,7 @@ import nbformat
 import pytest
 
 from kvcore.lessons import find_lesson
-from tests.lessons.test_reruns import find_problems
+from tests.support.measurements import find_problems
 from tests.support.notebook import run
 
 

@@ -4,8 +4,8 @@ import nbformat
 import pytest
 
 from kvcore.lessons import number
-from tests.lessons.test_structure import NOTEBOOKS
 from tests.support import grading
+from tests.support.lesson_files import NOTEBOOKS
 from tests.support.notebook import differences, join_outputs, run
 from tests.support.require import choose_docker_marks, require_for
 

@@ -5,31 +5,13 @@ import json
 import re
 from pathlib import Path
 
-import nbformat
-import pytest
-
-from kvcore.lessons import lessons, locate, notebooks, number
+from kvcore.lessons import lessons, locate, number
+from tests.support.lesson_files import NOTEBOOKS, cells, each_notebook, read, tags
 
 ROOT = Path(__file__).parents[2]
-NOTEBOOKS = notebooks()
-LESSONS = [path for path in lessons() if number(path).isdigit()]
 MAX_NOTEBOOK_BYTES = 500_000
 MAX_OUTPUT_BYTES = 100_000
 TRACES = re.compile(r" object at 0x|/home/\w|/ro{2}t/|/tmp/\w|token=")
-
-each_notebook = pytest.mark.parametrize("path", NOTEBOOKS, ids=lambda p: p.stem)
-
-
-def read(path):
-    return nbformat.read(path, as_version=4)
-
-
-def cells(path, kind):
-    return [c for c in read(path).cells if c.cell_type == kind]
-
-
-def tags(cell):
-    return cell.metadata.get("tags", [])
 
 
 def exercise_ids(path):

@@ -12,8 +12,8 @@ import pytest
 from kvcore.limits import SECOND_NS
 from kvcore.nats import headers
 from kvcore.node.io import ClientData, TimerFired
-from tests.node.test_node_power_cuts import MSG_ID, TTL, StateMachine, api, message
 from tests.support.group_harness import record_proposals
+from tests.support.node_power_cuts import MSG_ID, TTL, StateMachine, api, message
 from tests.support.seeds import seeds
 
 CONFIGS = {

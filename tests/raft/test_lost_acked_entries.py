@@ -9,8 +9,7 @@ import pytest
 
 from kvcore.raft.messages import AppendReply, InstallSnapshot
 from kvcore.raft.state import Role
-from tests.raft.paper.test_raft_replication import lose_log_tail
-from tests.support.wire_harness import WireHarness
+from tests.support.wire_harness import WireHarness, lose_log_tail
 
 
 def make_diverged_group(base, cut, applied=100):

@@ -6,50 +6,7 @@ import sys
 
 import pytest
 
-SCRIPT = """
-import asyncio
-import sys
-from kvcore.sim.simulation import Simulation, disconnect
-
-simulation = Simulation(seed=int(sys.argv[1]))
-
-async def main():
-    client = await simulation.connect()
-    kv = await client.jetstream().create_key_value(bucket="b", history=3, ttl=300.0)
-    others = [await simulation.connect() for _ in range(3)]
-    buckets = [await other.jetstream().key_value("b") for other in others]
-    watcher = await kv.watchall()
-
-    async def write(number, bucket):
-        for turn in range(15):
-            await bucket.put(f"key.{turn % 4}", f"{number}.{turn}".encode())
-            if turn % 5 == 4:
-                await bucket.delete(f"key.{turn % 4}")
-
-    await asyncio.gather(*[write(*each) for each in enumerate(buckets)])
-    disconnect(others[0])
-    await asyncio.sleep(1)
-    simulation.crash()
-    await asyncio.sleep(3)
-    simulation.restart()
-    await asyncio.sleep(5)
-    await asyncio.gather(*[write(*each) for each in enumerate(buckets)])
-    simulation.power_cut()
-    await asyncio.sleep(1)
-    simulation.restart()
-    await asyncio.sleep(400)
-    print(await kv.keys() if (await kv.status()).values else "nothing")
-    print(await (await client.jetstream().key_value("b")).put("last", b"x"))
-    for seen in range(200):
-        try:
-            print(await watcher.updates(timeout=1))
-        except TimeoutError:
-            break
-
-simulation.run(main())
-simulation.close()
-print(simulation.trace_text())
-"""
+from tests.support.traced_script import SCRIPT
 
 
 def run(seed: int, hash_seed: str) -> str:

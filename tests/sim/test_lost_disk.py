@@ -12,7 +12,7 @@ from kvcore.node.consensus.log_store import destroy
 from kvcore.sim.simulation import Simulation
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.overlay import Overlay
-from tests.sim.test_replica_rebuild import until
+from tests.support.polling import wait_until
 
 
 def wipe(simulation, name):
@@ -30,7 +30,7 @@ def test_deposed_leader_and_wiped_server_acknowledge_no_write():
             await cluster.move_leader(group, "n1")
         kv = {name: await js[name].key_value("b") for name in js}
         simulation.partition(["n1"])
-        await until(lambda: simulation.leader("KV_b") not in ("", "n1"))
+        await wait_until(lambda: simulation.leader("KV_b") not in ("", "n1"))
         leader = simulation.leader("KV_b")
         await asyncio.sleep(0.02)
         await kv[leader].put("tea", b"first")

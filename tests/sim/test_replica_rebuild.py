@@ -4,24 +4,15 @@ It has applied entries that the other two lost in a power cut, and its log is co
 of theirs. Recovery must not depend on a new client write.
 """
 
-import asyncio
-
 import nats.errors
 import pytest
 
 from kvcore import limits
 from kvcore.sim.hosts.host import HostState
 from kvcore.sim.simulation import Simulation
+from tests.support.polling import wait_until
 
 BUCKET = "KV_b"
-
-
-async def until(condition, seconds=10):
-    for _ in range(int(seconds * 100)):
-        if found := condition():
-            return found
-        await asyncio.sleep(0.01)
-    raise AssertionError("it never came to pass")
 
 
 def stream(simulation, name):
@@ -56,7 +47,7 @@ async def cut_two(simulation, written):
         simulation.power_cut(name)
     for name in others:
         simulation.restart(name)
-    await until(lambda: simulation.leader(BUCKET))
+    await wait_until(lambda: simulation.leader(BUCKET))
     client = await simulation.connect()
     kv = await client.jetstream().key_value("b")
     await write(kv, range(written))
@@ -79,10 +70,10 @@ def test_diverged_replica_is_rebuilt_within_one_second(written, monkeypatch):
         lost += written == 0 and behind.last_index < state.log.base
         simulation.restart(first)
         asked = simulation.now
-        await until(lambda: stream(simulation, first).group.raft.state.commit)
-        await until(lambda: not stream(simulation, first).group.raft.is_recovering)
+        await wait_until(lambda: stream(simulation, first).group.raft.state.commit)
+        await wait_until(lambda: not stream(simulation, first).group.raft.is_recovering)
         leader = stream(simulation, simulation.leader(BUCKET)).group
-        await until(lambda: stream(simulation, first).group.applied == leader.applied)
+        await wait_until(lambda: stream(simulation, first).group.applied == leader.applied)
         assert simulation.now - asked < limits.SECOND_NS
         assert (
             contents(simulation, first)

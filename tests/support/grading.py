@@ -24,6 +24,7 @@ from kvcore.lab.checks.exercise import Exercise, get, grade
 from kvcore.lab.checks.feedback import CheckResult, VerdictStatus
 from tests.support.wrong_answers import load_wrong_answers
 
+SAMPLE = Path(__file__).with_name("sample")  # exercises that exist only for tests
 RIGHT_COUNT = 2
 WRONG_COUNT = 3
 TIMEOUT_FACTOR = 20.0

@@ -3,6 +3,7 @@
 import re
 
 from kvcore.lab.predictions import MEASURED_LABEL
+from tests.support.lesson_files import read
 from tests.support.notebook import text
 
 _CALL = re.compile(r'^outcome\("([^"]+)"', re.MULTILINE)
@@ -38,3 +39,14 @@ def find_changed_results(stored, ran):
 
 def _is_explained(value, stored_value, bounds):
     return bounds[0] <= float(value) <= bounds[1] if value and bounds else value == stored_value
+
+
+def find_problems(path, ran):
+    """Return the errors of a lesson's run, and the results that differ from the stored ones."""
+    errors = [
+        f"{cell.id}: {output.ename}: {output.evalue}"
+        for cell in ran.cells
+        for output in cell.get("outputs", [])
+        if output.output_type == "error"
+    ]
+    return errors + find_changed_results(read(path), ran)

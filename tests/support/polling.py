@@ -1,4 +1,4 @@
-"""Repeat a nats-py request until a simulated or real cluster has recovered."""
+"""Poll from a coroutine until a simulated or real cluster has recovered."""
 
 import asyncio
 from contextlib import suppress
@@ -18,3 +18,12 @@ async def poll(request, until=bool):
                 if until(result := await request()):
                     return result
             await asyncio.sleep(POLL_SECONDS)
+
+
+async def wait_until(condition, seconds=10):
+    """Return the first true result of `condition`. Fail after `seconds` of virtual time."""
+    for _ in range(int(seconds * 100)):
+        if found := condition():
+            return found
+        await asyncio.sleep(0.01)
+    raise AssertionError(f"not within {seconds} s: {condition}")

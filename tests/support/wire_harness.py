@@ -1,6 +1,7 @@
 """`RaftHarness` with the wire format of real servers: encoded messages and idle heartbeats."""
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from kvcore.raft.codec import decode_message, encode_message
 from kvcore.raft.core import Raft
@@ -73,3 +74,15 @@ class WireHarness(RaftHarness):
         assert ready.send_after_persist == ((leader, reply),)
         assert before.unsynced == ready.send_now == ready.committed == ()
         super()._send(to, [(leader, IdleBeatAck(to, beat.term))])
+
+
+def lose_log_tail(group, name, index):
+    """Restart a server without its entries after `index`, although it had acked them."""
+    group.crash(name)
+    disk = group.servers[name].synced
+    group.servers[name].synced = replace(
+        disk, log=tuple(e for e in disk.log if e.index <= index),
+        machine=tuple(item for item in disk.machine if item[0] <= index),
+        applied=min(disk.applied, index),
+    )  # fmt: skip
+    group.restart(name)

@@ -1,5 +1,17 @@
 """Raft rules with one injected bug each, which `kvcore.verify` must detect."""
 
+from kvcore.sim.faults.workload import WorkloadConfig
+from kvcore.verify.fault_run import FaultRunConfig
+
+# A short fault-injection run that doesn't check Raft's invariants, so clients must see the bug.
+BLACK_BOX_CONFIG = FaultRunConfig(
+    work=WorkloadConfig(clients=5, watchers=0, pause=0.03),
+    faults={"isolate": 2, "crash": 1},
+    count=3,
+    check_invariants=False,
+    operations=0,
+)
+
 
 def votes_for_all(me, request):
     return (request.last_term, request.last_index) >= (me.last_term, me.last_index)

@@ -15,7 +15,7 @@ from nats.js.errors import BucketNotFoundError
 
 from kvcore.testing import find_failure
 from kvcore.testing.run import run_scenario
-from tests.testing.test_scenario import ONE_SERVER, idle, run_application, run_passing
+from tests.support.scenarios import ONE_SERVER, idle, run_application, run_passing
 
 
 def fail_now():

@@ -16,27 +16,7 @@ from kvcore.sim.errors import NotSupportedError, SimulationStalled
 from kvcore.sim.faults.nemesis import Fault, read_faults
 from kvcore.sim.simulation import Simulation
 from kvcore.testing.run import ScenarioOptions, run_scenario
-
-ONE_SERVER = ScenarioOptions(servers=1)
-
-
-def run_passing(test, options=ONE_SERVER, faults=None, seed=1):
-    result = run_scenario(test, seed, options, faults)
-    if result.error:
-        raise result.error
-    return result
-
-
-def run_application(main, seconds=5):
-    async def test(sim):
-        sim.spawn(main)
-        await asyncio.sleep(seconds)
-
-    return run_scenario(test, 1, ONE_SERVER)
-
-
-async def idle():
-    await asyncio.Event().wait()
+from tests.support.scenarios import ONE_SERVER, idle, run_application, run_passing
 
 
 async def write_forever():

@@ -11,29 +11,17 @@ from msgspec.structs import replace
 
 from kvcore import limits
 from kvcore.raft.entry import decode_hard_state, encode_hard_state
-from kvcore.sim.faults.workload import WorkloadConfig
 from kvcore.sim.hosts.views import META
 from kvcore.sim.simulation import FACTORIES, Simulation
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.memory import MemoryStorage
-from kvcore.verify.fault_run import FaultRunConfig, fault_run, read_bucket_entries, watch_invariants
+from kvcore.verify.fault_run import fault_run, read_bucket_entries, watch_invariants
+from tests.support.wrong_rules import BLACK_BOX_CONFIG, commits_without_quorum
 
 pytestmark = pytest.mark.slow
 
 SEEDS = 20
 CONTROL_SEEDS = 5  # seeds that are run without the bug
-CONFIG = FaultRunConfig(
-    work=WorkloadConfig(clients=5, watchers=0, pause=0.03),
-    faults={"isolate": 2, "crash": 1},
-    count=3,
-    check_invariants=False,
-    operations=0,
-)
-
-
-def ack_before_quorum(matches, _log, _term, commit):
-    """Commit an entry as soon as one server has it."""
-    return max(commit, *matches)
 
 
 def commit_by_counting_any_term(matches, _log, _term, commit):
@@ -76,12 +64,12 @@ def first(detect):
 
 
 def test_detects_ack_before_quorum():
-    buggy_config = replace(CONFIG, rules={"advance_commit": ack_before_quorum})
+    buggy_config = replace(BLACK_BOX_CONFIG, rules={"advance_commit": commits_without_quorum})
     detection = first(lambda seed: [str(each) for each in fault_run(seed, buggy_config).violations])
     print(detection)
     assert detection
     seed, _ = detection
-    assert fault_run(seed, CONFIG).violations == []
+    assert fault_run(seed, BLACK_BOX_CONFIG).violations == []
 
 
 def others(simulation, *names):

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from kvcore.verify.linearizability import check_linearizability
-from tests.interop.walks import build_go
+from tests.support.client_builds import build_go
 from tests.support.histories import RandomHistory
 from tests.support.require import require
 

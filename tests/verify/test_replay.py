@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from kvcore.cli.main import run
 from kvcore.sim.faults.nemesis import OPERATIONAL_FAULTS, aim_faults, read_faults, schedule
 from kvcore.verify.fault_run import OPERATIONAL_CONFIG, FaultRunConfig, fault_run, shrink
-from tests.verify.test_injected_bugs import CONFIG, ack_before_quorum
+from tests.support.wrong_rules import BLACK_BOX_CONFIG, commits_without_quorum
 
 QUICK = "crash leader at 0.2 for 0.3 seed 7"
 
@@ -45,7 +45,7 @@ def test_replay_command_reproduces_run(capsys):
 
 @pytest.mark.slow
 def test_shrinking_removes_faults_and_still_fails():
-    config = replace(CONFIG, rules={"advance_commit": ack_before_quorum})
+    config = replace(BLACK_BOX_CONFIG, rules={"advance_commit": commits_without_quorum})
     failed = next(found for seed in range(9) if (found := fault_run(seed, config)).violations)
     assert str(failed).splitlines()[-1].startswith("Run it again: fault_run(")
     shrunk = shrink(failed)

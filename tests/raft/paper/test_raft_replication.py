@@ -1,7 +1,6 @@
 """Log replication and reads: Raft paper §5.3, §5.4.2 and §8, thesis §6.4 and §10.2.1."""
 
 import pytest
-from msgspec.structs import replace
 
 from kvcore import limits
 from kvcore.raft.entry import Entry, EntryKind
@@ -11,7 +10,7 @@ from kvcore.raft.progress import Mode
 from kvcore.raft.rules import advance_commit, append_entries, may_serve_read
 from kvcore.raft.state import NotLeader, Role
 from kvcourse.exercises.lesson05_commit.a_commit_rule import figure_8
-from tests.support.wire_harness import WireHarness
+from tests.support.wire_harness import WireHarness, lose_log_tail
 
 
 @pytest.fixture
@@ -255,18 +254,6 @@ def test_read_waits_for_first_commit_of_term__s8():
     assert not may_serve_read((7, 7, 7), 7, is_term_committed=False)
     assert not may_serve_read((7, 6, 6), 7, is_term_committed=True)
     assert may_serve_read((7, 6, 7), 7, is_term_committed=True)
-
-
-def lose_log_tail(group, name, index):
-    """Restart a server without its entries after `index`, although it had acked them."""
-    group.crash(name)
-    disk = group.servers[name].synced
-    group.servers[name].synced = replace(
-        disk, log=tuple(e for e in disk.log if e.index <= index),
-        machine=tuple(item for item in disk.machine if item[0] <= index),
-        applied=min(disk.applied, index),
-    )  # fmt: skip
-    group.restart(name)
 
 
 def test_leader_resends_tail_that_follower_lost():
