@@ -162,21 +162,6 @@ def fit(text: str, width: float, character: float = CHARACTER) -> str:
     return text if len(text) <= max_chars else text[: max(1, max_chars - 1)] + "…"
 
 
-def wrap(text: str, width: float, character: float = SMALL_CHARACTER) -> list[str]:
-    """Wrap `text` to `width`, breaking at spaces where possible."""
-    max_chars = max(4, int(width / character))
-    lines: list[str] = []
-    for paragraph in text.split("\n"):
-        rest = paragraph
-        while len(rest) > max_chars:
-            break_at = rest.rfind(" ", 0, max_chars + 1)
-            break_at = break_at if break_at > 0 else max_chars
-            lines.append(rest[:break_at])
-            rest = rest[break_at:].lstrip(" ")
-        lines.append(rest)
-    return lines
-
-
 def _escape(text: str) -> str:
     """Escape text for XML, which cannot contain most control characters."""
     return re.sub(r"[\x00-\x08\x0b\x0c\x0e-\x1f]", "\ufffd", escape(text))
