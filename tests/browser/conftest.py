@@ -5,7 +5,6 @@ import re
 import socket
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,7 +13,7 @@ import pytest
 from tests.support.chromium import FLAGS
 from tests.support.jupyterlab import Lab
 from tests.support.require import find, require
-from tests.support.wait import HANG_S, PAGE_S
+from tests.support.wait import HANG_S, PAGE_S, eventually
 
 ROOT = Path(__file__).parents[2]
 SCREENSHOTS = Path(os.environ.get("KVCORE_SCREENSHOTS", ROOT / ".pytest_cache" / "screenshots"))
@@ -55,15 +54,17 @@ def jupyter(tmp_path_factory):
             stdout=out,
             stderr=subprocess.STDOUT,
         )
-    give_up = time.monotonic() + HANG_S
-    found = None
-    while not found and time.monotonic() < give_up:
+
+    def read_token():
         assert server.poll() is None, log.read_text()
         found = re.search(rf"http://127\.0\.0\.1:{port}/\S*token=([0-9a-f]+)", log.read_text())
-    assert found, log.read_text()
-    yield f"http://127.0.0.1:{port}", found.group(1)
-    server.terminate()
-    server.wait(HANG_S)
+        return found and found[1]
+
+    try:
+        yield f"http://127.0.0.1:{port}", eventually(read_token, what=f"a URL in {log}")
+    finally:
+        server.terminate()
+        server.wait(HANG_S)
 
 
 @pytest.fixture(scope="module")
