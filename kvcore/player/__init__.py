@@ -20,4 +20,5 @@ Notebooks open it with `kvcore.lab.player`. Only `widget.py` needs Jupyter.
     logs.js           draws the logs
     player.js         the caption and the controls
     live.js           sends commands to the kernel
+    standalone.js     starts the player on a standalone page
 """

@@ -154,7 +154,10 @@ function revealWhenSettled(root) {
   const observer = new ResizeObserver(() => {
     clearTimeout(timer);
     timer = setTimeout(() => {
-      if (!cells && (cells = root.closest(".jp-Cell")?.parentElement)) observer.observe(cells);
+      if (!cells) {
+        cells = root.closest(".jp-Cell")?.parentElement;
+        if (cells) observer.observe(cells);
+      }
       reveal(root);
     }, SETTLE_MS);
   });

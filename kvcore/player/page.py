@@ -29,19 +29,15 @@ main{{margin:auto;max-width:1280px}}h1{{font:600 18px system-ui,sans-serif;color
 <body><main class="kv"><h1>{title}</h1><div id="player"></div></main>
 <script type="application/json" id="recording">{recording}</script>
 <script type="module">{script}
-const recording = JSON.parse(document.getElementById("recording").textContent);
-window.player = new Player(document.getElementById("player"), recording);
-document.body.addEventListener("keydown", (event) => {{
-  if (event.target === document.body) player.onKeyDown(event);
-}});
 </script></body></html>
 """
 
 
-def bundle_scripts() -> str:
-    """Return the player's scripts concatenated into one JavaScript module."""
+def bundle_scripts(*, is_standalone: bool = False) -> str:
+    """Return the player's scripts as one JavaScript module. A standalone one starts the player."""
     folder = files(__package__)
-    return "\n".join(folder.joinpath(name).read_text("utf-8") for name in _SCRIPTS)
+    names = (*_SCRIPTS, "standalone.js") if is_standalone else _SCRIPTS
+    return "\n".join(folder.joinpath(name).read_text("utf-8") for name in names)
 
 
 def bundle_styles() -> str:
@@ -53,6 +49,5 @@ def render_page(recording: dict[str, Any], title: str) -> str:
     """Render a standalone HTML page from the result of `Recording.part()`."""
     text = json.dumps(recording, separators=(",", ":"))
     safe = text.replace("<", "\\u003c")  # so that no value can close the script element
-    return _PAGE.format(
-        title=escape(title), style=bundle_styles(), recording=safe, script=bundle_scripts()
-    )
+    script = bundle_scripts(is_standalone=True)
+    return _PAGE.format(title=escape(title), style=bundle_styles(), recording=safe, script=script)

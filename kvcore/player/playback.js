@@ -20,7 +20,8 @@ function patch(state, change) {
       delete state[name];
     } else if (typeof value === "object") {
       if (before === undefined) undo[name] = null;
-      const inner = patch((state[name] ??= dictionary()), value);
+      state[name] ??= dictionary();
+      const inner = patch(state[name], value);
       if (before !== undefined) undo[name] = inner;
     } else {
       undo[name] = before === undefined ? null : before;
@@ -69,7 +70,9 @@ class Playback {
     if (start === 0) recording.timers = dictionary();
     for (const [group, of] of Object.entries(timers)) {
       for (const [name, times] of Object.entries(of)) {
-        ((recording.timers[group] ??= dictionary())[name] ??= []).push(...times);
+        recording.timers[group] ??= dictionary();
+        recording.timers[group][name] ??= [];
+        recording.timers[group][name].push(...times);
       }
     }
     for (const [group, of] of Object.entries(texts)) {

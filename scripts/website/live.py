@@ -60,9 +60,8 @@ def _build_settings() -> dict[str, object]:
 
 def _add_loading_banner(folder: Path) -> None:
     """Add a status banner, because JupyterLab shows neither loading progress nor failures."""
-    template = jinja2.Template(
-        Path(__file__).with_name("templates").joinpath("loading.html").read_text("utf-8")
-    )
+    loader = jinja2.FileSystemLoader(Path(__file__).with_name("templates"))
+    template = jinja2.Environment(loader=loader).get_template("loading.html")
     page = folder / "lab/index.html"
     banner = template.render(files=[f"../{path}" for path in list_startup_files(folder)])
     page.write_text(page.read_text("utf-8").replace("</body>", f"{banner}</body>"), "utf-8")
