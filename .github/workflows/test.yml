@@ -24,7 +24,10 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
-      - run: pip install uv && make lint
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "22"
+      - run: pip install uv && make lint lint-js
   test:
     strategy:
       fail-fast: false
