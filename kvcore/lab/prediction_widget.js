@@ -12,7 +12,10 @@ function render({ model, el }) {
   const form = append(el, "form", { className: "kv-prediction" });
   form.addEventListener("submit", (event) => event.preventDefault());
   // JupyterLab would use the arrow keys to select another cell.
-  form.addEventListener("keydown", (event) => event.key.startsWith("Arrow") && event.stopPropagation());
+  form.addEventListener(
+    "keydown",
+    (event) => event.key.startsWith("Arrow") && event.stopPropagation(),
+  );
   const group = append(form, "fieldset");
   append(group, "legend", { textContent: model.get("question") });
   for (const option of model.get("options")) {

@@ -15,7 +15,8 @@ function isCellRunning(notebook) {
 }
 
 const SETTLE_MS = 300;
-const KERNEL_GONE = "The kernel has stopped or restarted, so this cluster no longer exists. Run the setup cells and this section again to control a new one.";
+const KERNEL_GONE =
+  "The kernel has stopped or restarted, so this cluster no longer exists. Run the setup cells and this section again to control a new one.";
 const GONE_STATUSES = ["restarting", "autorestarting", "terminating", "dead"];
 const kernelExits = new WeakMap(); // by the widget's `part`, which outlives its views
 
@@ -23,11 +24,14 @@ const kernelExits = new WeakMap(); // by the widget's `part`, which outlives its
 function waitForKernelExit(model) {
   const part = model.get("part");
   if (!kernelExits.has(part)) {
-    kernelExits.set(part, new Promise((resolve) => {
-      const kernel = model.widget_manager?.kernel;
-      kernel?.statusChanged?.connect((_, status) => GONE_STATUSES.includes(status) && resolve());
-      kernel?.disposed?.connect(() => resolve());
-    }));
+    kernelExits.set(
+      part,
+      new Promise((resolve) => {
+        const kernel = model.widget_manager?.kernel;
+        kernel?.statusChanged?.connect((_, status) => GONE_STATUSES.includes(status) && resolve());
+        kernel?.disposed?.connect(() => resolve());
+      }),
+    );
   }
   return kernelExits.get(part);
 }
@@ -49,7 +53,9 @@ class KernelConnection {
 
   flush() {
     clearTimeout(this.timer);
-    this.idlePolls = isCellRunning(this.element.closest(".jp-NotebookPanel")) ? 0 : this.idlePolls + 1;
+    this.idlePolls = isCellRunning(this.element.closest(".jp-NotebookPanel"))
+      ? 0
+      : this.idlePolls + 1;
     if (this.idlePolls > 2) for (const message of this.waiting.splice(0)) this.model.send(message);
     else this.timer = setTimeout(() => this.flush(), 150);
   }
@@ -87,13 +93,19 @@ class KernelConnection {
     const actions = listActions(scene, playback);
     const isClient = scene.chosen.startsWith("client ");
     const hint = !actions.length && !isClient && isInPresent;
-    if (playback.state.partition || playback.state.cuts) actions.push(["heal the network", ["heal"]]);
+    if (playback.state.partition || playback.state.cuts)
+      actions.push(["heal the network", ["heal"]]);
     return [
       isClient && html`<input name="call" aria-label="key, or key=value" placeholder="key=value">`,
       isClient && html`<button data-do="call" ${disabled}>put or get</button>`,
-      ...actions.map(([label, ...calls]) => html`<button data-verb="${JSON.stringify(calls)}" ${disabled}>${label}</button>`),
-      hint && html`<span>Click a server, a link or a client to act on it. Shift+click selects several servers.</span>`,
-      !isInPresent && html`<span class="past">To act, <button data-do="fork" title="Discard what follows, and continue from this moment">fork here</button>
+      ...actions.map(
+        ([label, ...calls]) =>
+          html`<button data-verb="${JSON.stringify(calls)}" ${disabled}>${label}</button>`,
+      ),
+      hint &&
+        html`<span>Click a server, a link or a client to act on it. Shift+click selects several servers.</span>`,
+      !isInPresent &&
+        html`<span class="past">To act, <button data-do="fork" title="Discard what follows, and continue from this moment">fork here</button>
         or <button data-do="end">skip ahead</button></span>`,
     ].filter(Boolean);
   }
@@ -103,8 +115,18 @@ class KernelConnection {
     const [key, ...value] = player.part("[name=call]").value.split("=");
     const client = player.scene.chosen.slice("client ".length);
     player.explain("");
-    if (!player.isInPresent) player.explain("The cluster is ahead of this picture. Wait for the playback, fork here, or skip ahead.");
-    else if (key.trim()) this.send({ do: value.length ? "put" : "get", client, bucket: bucketOf(player.scene), key: key.trim(), value: value.join("=").trim() });
+    if (!player.isInPresent)
+      player.explain(
+        "The cluster is ahead of this picture. Wait for the playback, fork here, or skip ahead.",
+      );
+    else if (key.trim())
+      this.send({
+        do: value.length ? "put" : "get",
+        client,
+        bucket: bucketOf(player.scene),
+        key: key.trim(),
+        value: value.join("=").trim(),
+      });
     else player.explain("Type a key to get it, or key=value to put it.");
   }
 }
@@ -118,13 +140,20 @@ function listActions(scene, playback) {
   }
   if (!kind.startsWith("server")) return [];
   const who = names.join(" ");
-  const isPossible = (verb) => names.every((name) => ACTIONS_BY_STATUS[playback.status(name)]?.includes(verb));
+  const isPossible = (verb) =>
+    names.every((name) => ACTIONS_BY_STATUS[playback.status(name)]?.includes(verb));
   const verbs = (ACTIONS_BY_STATUS[playback.status(names[0])] ?? []).filter(isPossible);
   const hasPeers = names.length < playback.recording.servers.length;
   const leads = scene.replicas[who]?.role === "leader" && playback.status(who) === "up";
   return [
-    ...verbs.map((verb) => [`${verb.replace("_", " ")} ${who}`, ...names.map((name) => [verb, name])]),
-    hasPeers && [`isolate ${who}`, ["partition", names, ...listOtherSides(playback.state.partition ?? {}, names)]],
+    ...verbs.map((verb) => [
+      `${verb.replace("_", " ")} ${who}`,
+      ...names.map((name) => [verb, name]),
+    ]),
+    hasPeers && [
+      `isolate ${who}`,
+      ["partition", names, ...listOtherSides(playback.state.partition ?? {}, names)],
+    ],
     hasPeers && leads && ["step down", ["step_down", bucketOf(scene)]],
   ].filter(Boolean);
 }
@@ -142,7 +171,8 @@ function reveal(root) {
   const next = root.closest(".jp-Cell")?.nextElementSibling;
   const isNearby = Math.abs(root.getBoundingClientRect().top) < 1.5 * innerHeight; // or the user has moved on
   if (!isNearby || !next?.matches(".jp-mod-active")) return;
-  for (const below of [Math.min(next.offsetHeight, 120) + 16, 0]) { // if both don't fit, the player wins
+  for (const below of [Math.min(next.offsetHeight, 120) + 16, 0]) {
+    // if both don't fit, the player wins
     root.style.scrollMargin = `8px 0 ${below}px`;
     root.scrollIntoView({ block: "nearest" });
   }
@@ -166,7 +196,8 @@ function revealWhenSettled(root) {
     observer.disconnect();
   };
   observer.observe(root);
-  for (const input of ["keydown", "pointerdown", "wheel"]) addEventListener(input, stop, { once: true, capture: true });
+  for (const input of ["keydown", "pointerdown", "wheel"])
+    addEventListener(input, stop, { once: true, capture: true });
 }
 
 // The anywidget entry point.
@@ -196,7 +227,8 @@ export default {
       clearTimeout(live.timer);
       model.off("msg:custom", onMessage);
       // JupyterLab may render an output twice, and remove the first view before it has subscribed.
-      if (!isKernelGone && !live.waiting.some((message) => message.do === "read")) model.send({ do: "leave" });
+      if (!isKernelGone && !live.waiting.some((message) => message.do === "read"))
+        model.send({ do: "leave" });
     };
   },
 };

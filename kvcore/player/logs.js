@@ -1,8 +1,13 @@
 // Draws the servers' Raft logs, in the style of `kvcore.lab.logs`.
 
-const ENTRY_NOTES = dictionary({ "no-op": " (each leader begins its term with one)", members: " (the list of the bucket's servers)" });
+const ENTRY_NOTES = dictionary({
+  "no-op": " (each leader begins its term with one)",
+  members: " (the list of the bucket's servers)",
+});
 const TERM_TINTS_COUNT = 6; // as in palette.py
-const [LOGS_TOP, LOGS_LEFT, ROW_HEIGHT, ENTRY_HEIGHT, ENTRY_GAP, ELLIPSIS_WIDTH] = [22, 38, 56, 36, 7, 16];
+const [LOGS_TOP, LOGS_LEFT, ROW_HEIGHT, ENTRY_HEIGHT, ENTRY_GAP, ELLIPSIS_WIDTH] = [
+  22, 38, 56, 36, 7, 16,
+];
 
 const termTint = (term) => (term > 0 ? `term${((term - 1) % TERM_TINTS_COUNT) + 1}` : "boxed");
 
@@ -18,38 +23,58 @@ class LogView {
     const names = servers.filter((name) => replicas[name]?.role);
     this.textOf = (index, term) => texts[group]?.[`${index}.${term}`] ?? "";
     this.chosen = chosen;
-    const columns = this.placeColumns(names.map((name) => replicas[name]), width);
+    const columns = this.placeColumns(
+      names.map((name) => replicas[name]),
+      width,
+    );
     this.svg.setAttribute("width", width);
     this.svg.setAttribute("height", LOGS_TOP + servers.length * ROW_HEIGHT);
     fill(this.svg, [
       html`<g><text y="13" class="bold">Logs</text><path d="M47 2v14" class="commit"/>
         <text x="54" y="13" class="small follower">the server knows: committed up to here</text></g>`,
-      ...names.flatMap((name, row) => this.renderRow(name, replicas[name], columns, LOGS_TOP + row * ROW_HEIGHT)),
+      ...names.flatMap((name, row) =>
+        this.renderRow(name, replicas[name], columns, LOGS_TOP + row * ROW_HEIGHT),
+      ),
     ]);
   }
 
   // Choose the indexes that fit: the first conflict, each log's end and what follows it, then the newest.
   placeColumns(replicas, width) {
-    const termsAt = (index, part = "log") => [...new Set(replicas.map((replica) => replica[part]?.[index]).filter(Boolean))];
-    const known = replicas.flatMap((replica) => [...Object.keys(replica.log ?? {}), ...Object.keys(replica.truncated ?? {})]);
+    const termsAt = (index, part = "log") => [
+      ...new Set(replicas.map((replica) => replica[part]?.[index]).filter(Boolean)),
+    ];
+    const known = replicas.flatMap((replica) => [
+      ...Object.keys(replica.log ?? {}),
+      ...Object.keys(replica.truncated ?? {}),
+    ]);
     const indexes = [...new Set(known.map(Number))].sort((a, b) => b - a);
     const conflict = indexes.findLast((index) => termsAt(index).length > 1);
-    const measure = (index) => 12 + Math.max(...[...termsAt(index), ...termsAt(index, "truncated")].flatMap((term) => [
-      measureText(`#${index} term ${term}`, "11px") + 2,
-      Math.min(120, measureText(this.textOf(index, term), LABEL_FONT)),
-    ]));
+    const measure = (index) =>
+      12 +
+      Math.max(
+        ...[...termsAt(index), ...termsAt(index, "truncated")].flatMap((term) => [
+          measureText(`#${index} term ${term}`, "11px") + 2,
+          Math.min(120, measureText(this.textOf(index, term), LABEL_FONT)),
+        ]),
+      );
     const ends = replicas.map(({ last }) => last).sort((a, b) => b - a);
     let columns = [];
     for (const index of new Set([conflict, ...ends, ...ends.map((last) => last + 1), ...indexes])) {
       if (!indexes.includes(index)) continue;
       let [right, previous] = [LOGS_LEFT, 0];
-      const added = { index, width: Math.ceil(measure(index)), newestTerm: Math.max(...termsAt(index)) };
-      const wider = [...columns, added].sort((a, b) => a.index - b.index).map((column) => {
-        const hasGap = column.index > previous + 1;
-        const x = right + (hasGap ? ELLIPSIS_WIDTH : 0);
-        [right, previous] = [x + column.width + ENTRY_GAP, column.index];
-        return { ...column, x, hasGap };
-      });
+      const added = {
+        index,
+        width: Math.ceil(measure(index)),
+        newestTerm: Math.max(...termsAt(index)),
+      };
+      const wider = [...columns, added]
+        .sort((a, b) => a.index - b.index)
+        .map((column) => {
+          const hasGap = column.index > previous + 1;
+          const x = right + (hasGap ? ELLIPSIS_WIDTH : 0);
+          [right, previous] = [x + column.width + ENTRY_GAP, column.index];
+          return { ...column, x, hasGap };
+        });
       if (right > width && columns.length) break;
       columns = wider;
     }
@@ -61,12 +86,26 @@ class LogView {
     const leads = isUp && replica.role === "leader";
     const committed = columns.findLast(({ index }) => index <= replica.commit);
     const isInGap = (replica.commit ?? 0) > (committed?.index ?? 0);
-    const commitX = (committed ? committed.x + committed.width + ENTRY_GAP : LOGS_LEFT) - ENTRY_GAP / 2 + (isInGap ? ELLIPSIS_WIDTH : 0);
-    const gaps = columns.filter(({ hasGap, index }, column) => hasGap && (replica.truncated?.[index - 1] || replica.last > (columns[column - 1]?.index ?? 0)));
+    const commitX =
+      (committed ? committed.x + committed.width + ENTRY_GAP : LOGS_LEFT) -
+      ENTRY_GAP / 2 +
+      (isInGap ? ELLIPSIS_WIDTH : 0);
+    const gaps = columns.filter(
+      ({ hasGap, index }, column) =>
+        hasGap &&
+        (replica.truncated?.[index - 1] || replica.last > (columns[column - 1]?.index ?? 0)),
+    );
     return [
       html`<text y="${y + 22}" class="bold ${leads ? "leader" : isUp ? "" : "lost"}">${name}${leads ? "▲" : isUp ? "" : "×"}</text>`,
-      ...gaps.map(({ x }) => html`<text x="${x - ELLIPSIS_WIDTH - 1}" y="${y + 20}" class="small">…</text>`),
-      ...columns.flatMap((column) => [this.renderEntry(name, replica, column, y), this.renderRemoved(name, replica, column, y)]).filter(Boolean),
+      ...gaps.map(
+        ({ x }) => html`<text x="${x - ELLIPSIS_WIDTH - 1}" y="${y + 20}" class="small">…</text>`,
+      ),
+      ...columns
+        .flatMap((column) => [
+          this.renderEntry(name, replica, column, y),
+          this.renderRemoved(name, replica, column, y),
+        ])
+        .filter(Boolean),
       html`<path d="M${commitX} ${y - 2}v${ENTRY_HEIGHT + 4}" class="commit" data-of="${name}"/>`,
     ];
   }
@@ -84,9 +123,13 @@ class LogView {
       !isSynced && "It is not on disk yet, so a power cut could lose it.",
       isConflict && "Another server has an entry of a later term here.",
       text.startsWith("✗") && "The write changed nothing: it was rejected, or a duplicate.",
-    ].filter(Boolean).join(" ");
+    ]
+      .filter(Boolean)
+      .join(" ");
     const hasRoom = (replica.truncated?.[index] ?? term) === term;
-    const [remark, color] = isConflict ? ["↑ conflict", "lost"] : [isSynced ? "" : "not on disk", "unknown"];
+    const [remark, color] = isConflict
+      ? ["↑ conflict", "lost"]
+      : [isSynced ? "" : "not on disk", "unknown"];
     return html`<g ${selectable(key, description, this.chosen === key)} transform="translate(${x} ${y})">
       <rect width="${width}" height="${isCommitted ? ENTRY_HEIGHT : 17}" rx="3" class="${termTint(term)}"/>
       <rect width="${width}" height="${ENTRY_HEIGHT}" rx="3" class="entry ${isCommitted ? "" : "dashed"}"/>

@@ -14,7 +14,8 @@ function toHtml(value) {
 }
 
 // A template tag that escapes every value, except the results of other such templates.
-const html = (strings, ...values) => new Markup(String.raw({ raw: strings }, ...values.map(toHtml)));
+const html = (strings, ...values) =>
+  new Markup(String.raw({ raw: strings }, ...values.map(toHtml)));
 
 // The only function that parses HTML.
 function setContent(element, content) {
@@ -26,7 +27,10 @@ function setContent(element, content) {
 function fill(element, children) {
   const before = element.known ?? new Map();
   const holder = element.cloneNode(false);
-  setContent(holder, children.filter(({ text }) => !before.has(text)));
+  setContent(
+    holder,
+    children.filter(({ text }) => !before.has(text)),
+  );
   const created = [...holder.children];
   element.known = new Map(children.map(({ text }) => [text, before.get(text) ?? created.shift()]));
   for (const [text, old] of before) if (!element.known.has(text)) old.remove();

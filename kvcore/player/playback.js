@@ -8,7 +8,8 @@
 // An object without a prototype, in which a key such as "__proto__" is ordinary data.
 const dictionary = (entries = {}) => Object.assign(Object.create(null), entries);
 const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
-const copyAsDictionaries = (data) => JSON.parse(JSON.stringify(data), (_, value) => (isObject(value) ? dictionary(value) : value));
+const copyAsDictionaries = (data) =>
+  JSON.parse(JSON.stringify(data), (_, value) => (isObject(value) ? dictionary(value) : value));
 
 // Apply a JSON merge patch, and return its inverse.
 function patch(state, change) {
@@ -55,7 +56,8 @@ class Playback {
   // Merge an update. It replaces everything from its start offset, because messages may have
   // arrived.
   extend(part) {
-    const { servers, seed, begin, end, state, start, events, beatsStart, beats, timers, texts } = copyAsDictionaries(part);
+    const { servers, seed, begin, end, state, start, events, beatsStart, beats, timers, texts } =
+      copyAsDictionaries(part);
     const { recording } = this;
     const count = this.count;
     if (count > start) this.goTo(this.at, start);

@@ -2,8 +2,19 @@
 //
 // `live` (live.js) is set while the cluster is running. Without it, the player only replays.
 
-const JUMPS = { e: ["election"], c: ["commit", "early commit", "minority commit"], f: FAULTS, l: ["log"] };
-const MARKS = dictionary({ fault: ["×", "lost"], loss: ["×", "lost"], violation: ["!", "lost"], heal: ["✓", "client"], election: ["▲", "leader"] });
+const JUMPS = {
+  e: ["election"],
+  c: ["commit", "early commit", "minority commit"],
+  f: FAULTS,
+  l: ["log"],
+};
+const MARKS = dictionary({
+  fault: ["×", "lost"],
+  loss: ["×", "lost"],
+  violation: ["!", "lost"],
+  heal: ["✓", "client"],
+  election: ["▲", "leader"],
+});
 const SPEEDS = [0.5, 1, 2, 4];
 const IDLE_SLICE_MICROSECONDS = 600_000; // the longest election timeout
 const LEGEND = [
@@ -47,12 +58,16 @@ export class Player {
   // ---- the page
 
   build() {
-    const speeds = SPEEDS.map((speed) => html`<option value="${speed}" ${speed === 1 ? "selected" : ""}>${speed}×</option>`);
+    const speeds = SPEEDS.map(
+      (speed) => html`<option value="${speed}" ${speed === 1 ? "selected" : ""}>${speed}×</option>`,
+    );
     this.root.classList.add("kv", "kv-player");
     this.root.tabIndex = 0;
     this.root.setAttribute("role", "group");
     this.root.setAttribute("aria-label", "The cluster, step by step");
-    setContent(this.root, html`
+    setContent(
+      this.root,
+      html`
       <p class="caption" role="status"></p>
       <div class="stage">
         <svg class="scene" role="group" aria-label="Clients and servers"></svg>
@@ -75,7 +90,8 @@ export class Player {
         <div class="twin"></div>
         <ol class="history" aria-label="Latest steps" tabindex="0" reversed></ol>
         <ul>${LEGEND.map((item) => html`<li>${item}</li>`)}</ul>
-      </details>`);
+      </details>`,
+    );
     this.slider = this.part("input");
   }
 
@@ -99,8 +115,13 @@ export class Player {
     this.steps = buildSteps(this.playback, this.scene.group, this.clicks);
     this.slider.max = this.steps.at(-1).offset + 1;
     const marked = [...this.steps.entries()].filter(([, { kind }]) => MARKS[kind]);
-    fill(this.part(".marks"), marked.map(([index, { kind, offset, caption }]) =>
-      html`<span data-step="${index}" title="${caption}" style="left:${(100 * offset) / this.slider.max}%;color:var(--kv-${MARKS[kind][1]})">${MARKS[kind][0]}</span>`));
+    fill(
+      this.part(".marks"),
+      marked.map(
+        ([index, { kind, offset, caption }]) =>
+          html`<span data-step="${index}" title="${caption}" style="left:${(100 * offset) / this.slider.max}%;color:var(--kv-${MARKS[kind][1]})">${MARKS[kind][0]}</span>`,
+      ),
+    );
     this.updateGroupOptions();
   }
 
@@ -109,7 +130,10 @@ export class Player {
     const named = recording.events.map((event) => event.group).filter(Boolean);
     const groups = new Set([...Object.keys(state.groups ?? {}), ...named]);
     const name = (group) => (group === META ? "the list of buckets" : group.replace(/^KV_/, ""));
-    const options = [...groups].sort().reverse().map((group) => html`<option value="${group}">${name(group)}</option>`);
+    const options = [...groups]
+      .sort()
+      .reverse()
+      .map((group) => html`<option value="${group}">${name(group)}</option>`);
     fill(this.part("[data-do=group]"), options);
     this.part("[data-do=group]").value = this.scene.group;
   }
@@ -127,13 +151,21 @@ export class Player {
 
   // Whether no event follows. While playback drives the cluster, repetition doesn't count.
   get isInPresent() {
-    return this.index >= this.steps.findLastIndex((step) => step.events.length && !(step.skip && this.liveSince !== null));
+    return (
+      this.index >=
+      this.steps.findLastIndex(
+        (step) => step.events.length && !(step.skip && this.liveSince !== null),
+      )
+    );
   }
 
   // Whether the live cluster has done nothing new for a while.
   get isQuiet() {
     const { at } = this.steps.findLast((step) => step.kind !== "wait" && !step.skip);
-    return !this.live.isCalling && this.playback.recording.end - Math.max(at, this.liveSince) > QUIET_MICROSECONDS;
+    return (
+      !this.live.isCalling &&
+      this.playback.recording.end - Math.max(at, this.liveSince) > QUIET_MICROSECONDS
+    );
   }
 
   goTo(index, elapsed) {
@@ -150,7 +182,14 @@ export class Player {
   }
 
   goToTime(at) {
-    this.jump(Math.max(0, this.steps.findLastIndex((step) => (step.kind === "wait" ? step.start < at : step.start <= at))));
+    this.jump(
+      Math.max(
+        0,
+        this.steps.findLastIndex((step) =>
+          step.kind === "wait" ? step.start < at : step.start <= at,
+        ),
+      ),
+    );
   }
 
   // Pause where a step comes to rest.
@@ -165,9 +204,11 @@ export class Player {
   }
 
   jumpToKind(kinds, isBackward) {
-    const fits = (step, index) => kinds.includes(step.kind) && (isBackward ? index < this.index : index > this.index);
+    const fits = (step, index) =>
+      kinds.includes(step.kind) && (isBackward ? index < this.index : index > this.index);
     const index = isBackward ? this.steps.findLastIndex(fits) : this.steps.findIndex(fits);
-    if (index < 0) this.explain(`There is no ${isBackward ? "earlier" : "later"} step of this kind.`);
+    if (index < 0)
+      this.explain(`There is no ${isBackward ? "earlier" : "later"} step of this kind.`);
     else this.jump(index);
   }
 
@@ -182,14 +223,19 @@ export class Player {
   }
 
   requestFrame() {
-    if (["playing", "stepping"].includes(this.mode)) this.frame ||= requestAnimationFrame((now) => this.tick(now));
+    if (["playing", "stepping"].includes(this.mode))
+      this.frame ||= requestAnimationFrame((now) => this.tick(now));
   }
 
   play() {
     const isAtEnd = this.index === this.steps.length - 1;
-    const isLive = Boolean(this.live) && (this.isInPresent || this.step.start >= this.clicks.at(-1));
+    const isLive =
+      Boolean(this.live) && (this.isInPresent || this.step.start >= this.clicks.at(-1));
     if (isAtEnd && !isLive) this.goTo(0, 0);
-    this.setMode("playing", isLive && this.playback.recording.end - this.step.at <= IDLE_SLICE_MICROSECONDS);
+    this.setMode(
+      "playing",
+      isLive && this.playback.recording.end - this.step.at <= IDLE_SLICE_MICROSECONDS,
+    );
     this.draw();
   }
 
@@ -210,12 +256,19 @@ export class Player {
   // Move forward by `ms` of playback at normal speed.
   advance(ms) {
     const { steps } = this;
-    const isIdle = this.step.kind === "wait" && this.playback.at - this.step.start >= IDLE_SLICE_MICROSECONDS;
+    const isIdle =
+      this.step.kind === "wait" && this.playback.at - this.step.start >= IDLE_SLICE_MICROSECONDS;
     let [index, elapsed] = [this.index, this.elapsed + (isIdle ? 4 * ms : ms)];
     if (this.mode === "stepping" && elapsed >= this.step.action) return this.jump(index);
-    for (; index < steps.length - 1 && elapsed >= steps[index].duration; index += 1) elapsed -= steps[index].duration;
+    for (; index < steps.length - 1 && elapsed >= steps[index].duration; index += 1)
+      elapsed -= steps[index].duration;
     const [isLast, isOver] = [index === steps.length - 1, elapsed >= steps[index].duration];
-    if (this.liveSince === null ? isLast && (isOver || steps[index].kind === "wait") : isOver && this.isQuiet) return this.jumpToEnd();
+    if (
+      this.liveSince === null
+        ? isLast && (isOver || steps[index].kind === "wait")
+        : isOver && this.isQuiet
+    )
+      return this.jumpToEnd();
     this.goTo(index, elapsed);
     if (isOver) this.advanceCluster();
   }
@@ -224,7 +277,11 @@ export class Player {
   // visible state.
   advanceCluster() {
     const { kind, start, at } = this.steps.at(-1);
-    this.live.advanceTime((kind === "wait" && at - start > IDLE_SLICE_MICROSECONDS ? IDLE_SLICE_MICROSECONDS : WAIT_MICROSECONDS) / 1e6);
+    this.live.advanceTime(
+      (kind === "wait" && at - start > IDLE_SLICE_MICROSECONDS
+        ? IDLE_SLICE_MICROSECONDS
+        : WAIT_MICROSECONDS) / 1e6,
+    );
   }
 
   stepForward() {
@@ -293,8 +350,13 @@ export class Player {
     const { scene } = this;
     const [kind, name] = key.split(" ");
     const before = scene.chosenServers;
-    const names = before.includes(name) ? before.filter((each) => each !== name) : [...before, name];
-    scene.chosen = isMore && kind === "server" && names.length ? `server${names.length > 1 ? "s" : ""} ${names.join(" ")}` : key;
+    const names = before.includes(name)
+      ? before.filter((each) => each !== name)
+      : [...before, name];
+    scene.chosen =
+      isMore && kind === "server" && names.length
+        ? `server${names.length > 1 ? "s" : ""} ${names.join(" ")}`
+        : key;
     this.draw();
     this.part("[name=call]")?.focus({ preventScroll: true });
   }
@@ -314,14 +376,16 @@ export class Player {
   onKeyDown(event) {
     const { target, key, shiftKey } = event;
     if (target.matches("[name=call]") && key === "Enter") this.live.call(this);
-    if (target.matches("select, [name=call]") || event.ctrlKey || event.metaKey || event.altKey) return;
+    if (target.matches("select, [name=call]") || event.ctrlKey || event.metaKey || event.altKey)
+      return;
     const keys = {
       ArrowRight: () => this.stepForward(),
       ArrowLeft: () => this.jump(Math.max(0, this.index - 1)),
       Home: () => this.jump(0),
       End: () => this.jumpToEnd(),
     };
-    if (JUMPS[key.toLowerCase()]) keys[key] = () => this.jumpToKind(JUMPS[key.toLowerCase()], shiftKey);
+    if (JUMPS[key.toLowerCase()])
+      keys[key] = () => this.jumpToKind(JUMPS[key.toLowerCase()], shiftKey);
     if (target.dataset.key) {
       keys[" "] = () => this.choose(target.dataset.key, shiftKey);
       keys.Enter = () => {
@@ -370,21 +434,35 @@ export class Player {
   draw() {
     const { step, index, scene, playback } = this;
     const focused = this.root.contains(document.activeElement) ? document.activeElement : null;
-    const recent = this.steps.slice(Math.max(0, index - NEARBY_STEPS_COUNT), index).flatMap(({ events }) => events);
-    const inFlight = recent.filter((event) => event.to && !event.lost && (event.until ?? Infinity) > playback.at);
-    scene.draw(step, inFlight.map((event) => ({ ...event, lost: event.lostAt <= step.start })));
+    const recent = this.steps
+      .slice(Math.max(0, index - NEARBY_STEPS_COUNT), index)
+      .flatMap(({ events }) => events);
+    const inFlight = recent.filter(
+      (event) => event.to && !event.lost && (event.until ?? Infinity) > playback.at,
+    );
+    scene.draw(
+      step,
+      inFlight.map((event) => ({ ...event, lost: event.lostAt <= step.start })),
+    );
     this.logs.draw(scene.group, this.logsWidth ?? 0, scene.chosen);
     const summary = this.mode === "playing" && step.summary;
-    this.setText(".caption", summary || (step.caption ?? describeWait(playback, scene.group, step)));
+    this.setText(
+      ".caption",
+      summary || (step.caption ?? describeWait(playback, scene.group, step)),
+    );
     this.part(".caption").classList.toggle("setback", !summary && SETBACKS.includes(step.kind));
-    const hint = this.part(".notice").textContent ? [] : [html`<span>Click a server or a log entry for an explanation.</span>`];
+    const hint = this.part(".notice").textContent
+      ? []
+      : [html`<span>Click a server or a log entry for an explanation.</span>`];
     fill(this.part(".verbs"), this.live?.renderActions(this) ?? hint);
     this.drawValues();
     this.drawDetails();
     this.explain(this.note);
     this.move();
     if (focused && focused !== document.activeElement) {
-      (this.part(`[data-key="${CSS.escape(focused.dataset.key)}"]`) ?? this.root).focus({ preventScroll: true });
+      (this.part(`[data-key="${CSS.escape(focused.dataset.key)}"]`) ?? this.root).focus({
+        preventScroll: true,
+      });
     }
   }
 
@@ -392,7 +470,9 @@ export class Player {
   move() {
     const { step, elapsed, index, playback } = this;
     const position = `step ${index} of ${this.steps.length - 1}`;
-    this.scene.move(this.reducedMotion.matches || elapsed >= step.action ? 1 : elapsed / step.action);
+    this.scene.move(
+      this.reducedMotion.matches || elapsed >= step.action ? 1 : elapsed / step.action,
+    );
     this.slider.value = step.offset + (this.mode === "playing" ? elapsed : 0);
     this.slider.setAttribute("aria-valuetext", `${position}, at ${seconds(playback.at)}`);
     this.slider.dataset.count = playback.count;
@@ -401,9 +481,14 @@ export class Player {
 
   drawValues() {
     const values = Object.entries(this.playback.state.groups?.[this.scene.group]?.values ?? {});
-    const chips = values.slice(-VALUES_COUNT).map(([key, value]) => html`<span><b>${key}</b> = ${value}</span> `);
+    const chips = values
+      .slice(-VALUES_COUNT)
+      .map(([key, value]) => html`<span><b>${key}</b> = ${value}</span> `);
     const more = values.length > VALUES_COUNT ? `and ${values.length - VALUES_COUNT} more` : "";
-    setContent(this.part(".values"), html`Committed values${this.scene.group === META ? "" : ` in ${bucketOf(this.scene)}`}: ${chips.length ? chips : "none"}${more}`);
+    setContent(
+      this.part(".values"),
+      html`Committed values${this.scene.group === META ? "" : ` in ${bucketOf(this.scene)}`}: ${chips.length ? chips : "none"}${more}`,
+    );
   }
 
   drawDetails() {
@@ -411,13 +496,30 @@ export class Player {
     const rows = this.playback.recording.servers.map((name) => {
       const { role, term, last, commit } = this.scene.replicas[name] ?? {};
       const status = this.playback.status(name);
-      const cells = [status, status === "up" || status === "paused" ? role : "", term, last, commit];
+      const cells = [
+        status,
+        status === "up" || status === "paused" ? role : "",
+        term,
+        last,
+        commit,
+      ];
       return html`<tr><th scope="row">${name}</th>${cells.map((cell) => html`<td>${cell ?? ""}</td>`)}</tr>`;
     });
     const head = ["server", "state", "role", "term", "last index", "commit index"];
-    setContent(this.part(".twin"), html`<table><thead><tr>${head.map((cell) => html`<th scope="col">${cell}</th>`)}</tr></thead><tbody>${rows}</tbody></table>`);
-    const latest = this.steps.slice(1, this.index + 1).slice(-NEARBY_STEPS_COUNT).reverse();
+    setContent(
+      this.part(".twin"),
+      html`<table><thead><tr>${head.map((cell) => html`<th scope="col">${cell}</th>`)}</tr></thead><tbody>${rows}</tbody></table>`,
+    );
+    const latest = this.steps
+      .slice(1, this.index + 1)
+      .slice(-NEARBY_STEPS_COUNT)
+      .reverse();
     this.part(".history").start = this.index;
-    setContent(this.part(".history"), latest.map(({ start, caption }) => html`<li>${seconds(start)}: ${caption ?? "Time passes."}</li>`));
+    setContent(
+      this.part(".history"),
+      latest.map(
+        ({ start, caption }) => html`<li>${seconds(start)}: ${caption ?? "Time passes."}</li>`,
+      ),
+    );
   }
 }

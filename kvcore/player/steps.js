@@ -16,13 +16,19 @@ const FAULTS = ["fault", "loss", "violation"];
 const SETBACKS = [...FAULTS, "gave up", "early commit", "minority commit", "refused VoteReply"];
 const NEVER_QUICK = [...FAULTS, "heal", "start", "election", "step-down", "rule"];
 // The kind of event that continues a sentence about the same server, or about a message's receiver.
-const SAME_SUBJECT = dictionary({ candidate: "vote", vote: "RequestVote", append: "AppendEntries" });
+const SAME_SUBJECT = dictionary({
+  candidate: "vote",
+  vote: "RequestVote",
+  append: "AppendEntries",
+});
 const RELAYS = dictionary({ request: "forward", "forwarded answer": "answer" });
 
-const listNames = (names) => [names.slice(0, -1).join(", "), names.at(-1)].filter(Boolean).join(" and ");
+const listNames = (names) =>
+  [names.slice(0, -1).join(", "), names.at(-1)].filter(Boolean).join(" and ");
 const readingMs = (caption) => Math.min(6000, Math.max(1500, 500 + 45 * caption.length));
 const subjectOf = (event) => event.text.split(" ", 1)[0];
-const isAlike = (a, b) => a.shared && b.shared && a.shared[0] === b.shared[0] && a.shared[2] === b.shared[2];
+const isAlike = (a, b) =>
+  a.shared && b.shared && a.shared[0] === b.shared[0] && a.shared[2] === b.shared[2];
 // A wait starts slowly enough to watch the timers, and then speeds up.
 const waitToScreen = (microseconds) => 2200 * Math.log1p(microseconds / WAIT_MICROSECONDS);
 const waitToVirtual = (ms) => Math.round(WAIT_MICROSECONDS * Math.expm1(ms / 2200));
@@ -37,8 +43,11 @@ function continuesStep(last, event) {
 function writeCaption(events) {
   const heads = events.filter((event, index) => !index || event.kind !== events[index - 1].kind);
   const clauses = heads.map((head, index) => {
-    const names = [...new Set(events.filter((event) => isAlike(head, event)).map((event) => event.shared[1]))];
-    const text = names.length > 1 ? head.shared[0] + listNames(names.sort()) + head.shared[2] : head.text;
+    const names = [
+      ...new Set(events.filter((event) => isAlike(head, event)).map((event) => event.shared[1])),
+    ];
+    const text =
+      names.length > 1 ? head.shared[0] + listNames(names.sort()) + head.shared[2] : head.text;
     if (!index) return text;
     const entry = heads[0].text.match(/#\d+(?= |$)/)?.[0];
     return text.slice(subjectOf(head).length + 1).replace(`sends ${entry} `, "sends it ");
@@ -53,12 +62,17 @@ function describeLosses(events) {
   if (!lost.length) return "";
   if (lost[0].kind === "request") return " The request doesn't get through."; // TCP may deliver it later
   const end = messages.every(({ to }) => to === lost[0].to) ? "from" : "to";
-  const which = lost.length < messages.length ? ` ${end} ${listNames([...new Set(lost.map((event) => event[end]))])}` : "";
+  const which =
+    lost.length < messages.length
+      ? ` ${end} ${listNames([...new Set(lost.map((event) => event[end]))])}`
+      : "";
   return lost.length > 1 ? ` The messages${which} are lost.` : ` The message${which} is lost.`;
 }
 
 function groupEvents(events, group) {
-  const shown = [...events.entries()].filter(([, event]) => event.text && (event.group ?? group) === group);
+  const shown = [...events.entries()].filter(
+    ([, event]) => event.text && (event.group ?? group) === group,
+  );
   const captioned = [];
   let [nextAt, faultAt] = [Infinity, Infinity];
   for (const [index, event] of shown.reverse()) {
@@ -82,24 +96,40 @@ function groupEvents(events, group) {
 // the `clicks`, which are the times at which the user acted.
 function buildSteps(playback, group, clicks) {
   const { events, begin, end } = playback.recording;
-  const grouped = [{ first: 0, start: begin, kind: "begin", events: [] }, ...groupEvents(events, group)];
+  const grouped = [
+    { first: 0, start: begin, kind: "begin", events: [] },
+    ...groupEvents(events, group),
+  ];
   const steps = [];
   let hasWaited = false;
   for (const [index, step] of grouped.entries()) {
     const next = grouped[index + 1] ?? { first: events.length, start: end, kind: "end" };
     const countAt = (at) => Math.min(next.first, playback.countAt(at));
-    const arrivals = step.events.map((event) => (event.lost ? event.at : (event.until ?? event.at)));
+    const arrivals = step.events.map((event) =>
+      event.lost ? event.at : (event.until ?? event.at),
+    );
     step.at = Math.min(next.start, Math.max(step.start, ...arrivals));
     step.count = countAt(step.at);
-    step.caption = index ? writeCaption(step.events) : "Press Play, or Step to go at your own pace.";
+    step.caption = index
+      ? writeCaption(step.events)
+      : "Press Play, or Step to go at your own pace.";
     const silence = Math.round((step.start - steps.at(-1)?.at) / 1e5) / 10; // seconds
-    if (silence >= 1 && !clicks.includes(step.start)) step.caption = `${silence} s later: ${step.caption}`;
+    if (silence >= 1 && !clicks.includes(step.start))
+      step.caption = `${silence} s later: ${step.caption}`;
     steps.push(step);
     if (["fault", "election"].includes(step.kind)) hasWaited = false;
     const isRace = next.kind === "timeout" && !hasWaited;
     if (next.start - step.at >= WAIT_MICROSECONDS && (isRace || next.kind === "end")) {
       const at = isRace ? Math.round(next.start - (next.start - step.at) / 10) : end; // rest just before it expires
-      steps.push({ first: step.count, start: step.at, at, count: countAt(at), kind: "wait", isRace, events: [] });
+      steps.push({
+        first: step.count,
+        start: step.at,
+        at,
+        count: countAt(at),
+        kind: "wait",
+        isRace,
+        events: [],
+      });
       hasWaited = true;
     }
   }
@@ -120,11 +150,20 @@ function markRoutine(steps, clicks, pace) {
     const click = clicks.findLast((at) => at <= start);
     const { times, resets } = click === undefined ? pace : PACES[0];
     if (resets && ["fault", "heal", "start"].includes(kind)) seen = dictionary();
-    const pattern = [click, kind, lost, kind === "log" ? text.replace(/\d+/g, "") : kind === "watch" || label.replace(/#.*/, "")];
+    const pattern = [
+      click,
+      kind,
+      lost,
+      kind === "log" ? text.replace(/\d+/g, "") : kind === "watch" || label.replace(/#.*/, ""),
+    ];
     const isEnd = !events.length && !step.isRace;
-    isSetup = kind === "create" || (isSetup && !isEnd && ![...FAULTS, "gave up", "request"].includes(kind));
+    isSetup =
+      kind === "create" || (isSetup && !isEnd && ![...FAULTS, "gave up", "request"].includes(kind));
     if (!isSetup) seen[pattern] = (seen[pattern] ?? 0) + 1;
-    const isRoutine = seen[pattern] > Math.max(times, kind === "log" ? 3 : Number(SETBACKS.includes(kind))) && !isEnd && !NEVER_QUICK.includes(kind);
+    const isRoutine =
+      seen[pattern] > Math.max(times, kind === "log" ? 3 : Number(SETBACKS.includes(kind))) &&
+      !isEnd &&
+      !NEVER_QUICK.includes(kind);
     step.skip = isSetup ? "setup" : isRoutine ? "routine" : "";
     if (kind === "created") isSetup = false;
   }
@@ -134,7 +173,10 @@ function summarize(steps) {
   if (steps[0].skip === "setup") return "Fast-forward: a new bucket gets its first leader.";
   const count = steps.filter((step) => step.kind === "request").length;
   const isCampaign = steps.some((step) => /Vote|candidate|timeout/.test(step.kind));
-  const topics = [count && `${count} client request${count > 1 ? "s" : ""}`, isCampaign && "campaigning"];
+  const topics = [
+    count && `${count} client request${count > 1 ? "s" : ""}`,
+    isCampaign && "campaigning",
+  ];
   return `Fast-forward: ${listNames(topics.filter(Boolean)) || "routine messages"}.`;
 }
 
@@ -147,19 +189,25 @@ function setTimes(steps) {
   }
   for (const stretch of stretches) {
     const summary = stretch.length >= QUICK_STEPS_COUNT ? summarize(stretch) : "";
-    const share = Math.max(readingMs(summary), Math.min(3000, 100 * stretch.length)) / stretch.length;
-    for (const step of stretch) Object.assign(step, { summary, hold: summary ? share : readingMs(step.caption ?? "") });
+    const share =
+      Math.max(readingMs(summary), Math.min(3000, 100 * stretch.length)) / stretch.length;
+    for (const step of stretch)
+      Object.assign(step, { summary, hold: summary ? share : readingMs(step.caption ?? "") });
   }
   let offset = 0;
   for (const [index, step] of steps.entries()) {
     if (step.kind === "begin") step.hold = 200; // its caption was read before Play was pressed
-    step.action = step.at > step.start || step.events.some((event) => event.to) ? Math.min(ACTION_MS, step.hold) : 0;
+    step.action =
+      step.at > step.start || step.events.some((event) => event.to)
+        ? Math.min(ACTION_MS, step.hold)
+        : 0;
     if (step.kind === "wait" && !step.summary) {
       step.action = waitToScreen(step.at - step.start);
       step.hold = Math.max(step.action, step.isRace ? 3000 : 0);
     }
     const gap = (steps[index + 1]?.start ?? step.at) - step.at;
-    step.duration = step.hold + (gap > BURST_MICROSECONDS && !step.summary ? Math.min(500, gap / 250) : 0);
+    step.duration =
+      step.hold + (gap > BURST_MICROSECONDS && !step.summary ? Math.min(500, gap / 250) : 0);
     step.offset = offset;
     offset += step.duration;
   }
@@ -168,23 +216,36 @@ function setTimes(steps) {
 // Return the virtual time `elapsed` ms into a step.
 function timeInStep(step, next, elapsed) {
   const interpolate = (from, to, fraction) => Math.round(from + (to - from) * fraction);
-  if (elapsed > step.hold) return interpolate(step.at, next.start, (elapsed - step.hold) / (step.duration - step.hold));
+  if (elapsed > step.hold)
+    return interpolate(step.at, next.start, (elapsed - step.hold) / (step.duration - step.hold));
   if (elapsed >= step.action) return step.at;
-  return step.kind === "wait" && !step.summary ? step.start + waitToVirtual(elapsed) : interpolate(step.start, step.at, elapsed / step.action);
+  return step.kind === "wait" && !step.summary
+    ? step.start + waitToVirtual(elapsed)
+    : interpolate(step.start, step.at, elapsed / step.action);
 }
 
 // Return the caption of a wait, which depends on the current state.
 function describeWait(playback, group, { isRace }) {
   const replicas = playback.replicas(group);
-  const running = playback.recording.servers.filter((name) => replicas[name]?.role && playback.status(name) === "up");
+  const running = playback.recording.servers.filter(
+    (name) => replicas[name]?.role && playback.status(name) === "up",
+  );
   const leaders = running.filter((name) => replicas[name].role === "leader");
-  const unled = running.filter((name) => !leaders.includes(name) && leaders.every((leader) => playback.isCut(leader, name)));
+  const unled = running.filter(
+    (name) => !leaders.includes(name) && leaders.every((leader) => playback.isCut(leader, name)),
+  );
   const followers = running.filter((name) => !leaders.includes(name) && !unled.includes(name));
-  const timed = unled.filter((name) => replicas[name].role === "follower" && playback.timer(group, name));
-  if (timed.length) return `No heartbeats reach ${listNames(timed)}, so ${timed.length > 1 ? "their election timers run" : "its election timer runs"} down.`;
+  const timed = unled.filter(
+    (name) => replicas[name].role === "follower" && playback.timer(group, name),
+  );
+  if (timed.length)
+    return `No heartbeats reach ${listNames(timed)}, so ${timed.length > 1 ? "their election timers run" : "its election timer runs"} down.`;
   if (isRace) return "The election timers run down.";
-  const waiting = Object.values(playback.state.operations ?? {}).filter((call) => call.answer === "");
-  if (waiting.length) return `There is still no reply for ${listNames([...new Set(waiting.map((call) => call.client))])}.`;
+  const waiting = Object.values(playback.state.operations ?? {}).filter(
+    (call) => call.answer === "",
+  );
+  if (waiting.length)
+    return `There is still no reply for ${listNames([...new Set(waiting.map((call) => call.client))])}.`;
   if (!running.length) return "No replica of this bucket is running.";
   if (!leaders.length) return "There is no leader, so no write can be committed.";
   if (leaders.length > 1) return `${listNames(leaders)} each believe that they lead.`;

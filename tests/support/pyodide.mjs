@@ -10,7 +10,9 @@ const { loadPyodide } = await import(pathToFileURL(`${pyodide}/pyodide.mjs`).hre
 const python = await loadPyodide();
 python.mountNodeFS("/repository", repository);
 python.mountNodeFS(python.runPython("import site; site.getsitepackages()[0]"), packages);
-python.runPython("import os, sys; os.chdir('/repository'); sys.path[:0] = ['/repository', '/repository/course']");
+python.runPython(
+  "import os, sys; os.chdir('/repository'); sys.path[:0] = ['/repository', '/repository/course']",
+);
 for (const wheel of wheels) {
   python.unpackArchive(new Uint8Array(readFileSync(wheel)), "zip", { extractDir: "/wheels" });
 }

@@ -11,7 +11,9 @@ const begin = () => {
 const load = () => {
   if (navigator.connection?.saveData) return;
   for (const file of startupFiles) {
-    document.head.append(Object.assign(document.createElement("link"), { rel: "prefetch", href: file }));
+    document.head.append(
+      Object.assign(document.createElement("link"), { rel: "prefetch", href: file }),
+    );
   }
 };
 if (document.readyState === "complete") load();

@@ -2,8 +2,8 @@
 //
 // Only the first server is named; the others are learnt from the cluster.
 
-import { connect } from "@nats-io/transport-node";
 import { Kvm } from "@nats-io/kv";
+import { connect } from "@nats-io/transport-node";
 
 const [url, bucket] = process.argv.slice(2);
 const nc = await connect({ servers: url, reconnectTimeWait: 100, maxReconnectAttempts: -1 });

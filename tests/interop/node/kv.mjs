@@ -78,7 +78,9 @@ async function buckets(r) {
 async function values(r) {
   const kv = await r.did("Kvm.create", () => r.kvm.create("values", { history: 3 }), name);
   const get = (key, options) =>
-    r.did(`Bucket.get(${JSON.stringify(key)}, ${plain(options ?? {})})`, () => kv.get(key, options));
+    r.did(`Bucket.get(${JSON.stringify(key)}, ${plain(options ?? {})})`, () =>
+      kv.get(key, options),
+    );
   const put = (key, value) =>
     r.did(`Bucket.put(${JSON.stringify(key)}, ${value.length})`, () => kv.put(key, value));
   await get("missing");
@@ -174,7 +176,11 @@ async function limits(r) {
 
 async function purgeDeletes(r) {
   const kv = await r.did("Kvm.create", () => r.kvm.create("purge_deletes", { history: 5 }), name);
-  for (const [call, argument] of [["", undefined], ["an hour", 3_600_000], ["any age", -1]]) {
+  for (const [call, argument] of [
+    ["", undefined],
+    ["an hour", 3_600_000],
+    ["any age", -1],
+  ]) {
     for (const key of ["a", "b", "c"]) {
       await kv.put(key, "1");
       await kv.put(key, "2");
@@ -286,6 +292,14 @@ export async function wholeServer(r) {
 }
 
 export const cases = {
-  manage, buckets, values, changes, limits, purge_deletes: purgeDeletes, markers, aging, copies,
+  manage,
+  buckets,
+  values,
+  changes,
+  limits,
+  purge_deletes: purgeDeletes,
+  markers,
+  aging,
+  copies,
   republish,
 };

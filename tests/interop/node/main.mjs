@@ -6,13 +6,13 @@
 // printed in the order of the cases. The last case looks at the whole server, alone.
 
 import { parseArgs } from "node:util";
-import { connect } from "@nats-io/transport-node";
 import { jetstream, jetstreamManager } from "@nats-io/jetstream";
 import { Kvm } from "@nats-io/kv";
-import { Recorder } from "./record.mjs";
+import { connect } from "@nats-io/transport-node";
 import { cases as kvCases, wholeServer } from "./kv.mjs";
-import { cases as watchCases } from "./watch.mjs";
+import { Recorder } from "./record.mjs";
 import { cases as streamCases } from "./streams.mjs";
+import { cases as watchCases } from "./watch.mjs";
 
 const { values: given } = parseArgs({
   options: {

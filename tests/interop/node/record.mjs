@@ -96,7 +96,8 @@ function showError(error) {
   const codes = [];
   for (let one = error; one instanceof Error; one = one.cause) {
     codes.push(`${one.constructor.name} ${JSON.stringify(one.message)}`);
-    if (typeof one.code === "number" || typeof one.code === "string") codes.push(`code=${one.code}`);
+    if (typeof one.code === "number" || typeof one.code === "string")
+      codes.push(`code=${one.code}`);
     if (typeof one.status === "number") codes.push(`status=${one.status}`);
   }
   return `error ${codes.join(" ")}`;
@@ -111,15 +112,19 @@ export function show(value) {
   if (value instanceof Uint8Array) return text(value);
   if (value.operation !== undefined) {
     const live = value.isUpdate === undefined ? "" : ` isUpdate=${value.isUpdate}`;
-    return `${value.bucket}/${value.key}=${text(value.value)} @${value.revision} ` +
+    return (
+      `${value.bucket}/${value.key}=${text(value.value)} @${value.revision} ` +
       `delta=${value.delta} ${value.operation} length=${value.length}${live} ` +
-      `rawKey=${value.rawKey} created=${moment(value.created)}`;
+      `rawKey=${value.rawKey} created=${moment(value.created)}`
+    );
   }
   if (typeof value.ackAck === "function") {
     const about = value.info;
-    return `${value.subject}=${text(value.data)}${headers(value.headers)} ` +
+    return (
+      `${value.subject}=${text(value.data)}${headers(value.headers)} ` +
       `seq=${about.streamSequence}/${about.deliverySequence} delivered=${about.deliveryCount} ` +
-      `redelivered=${value.redelivered} pending=${about.pending} at=${moment(value.time)}`;
+      `redelivered=${value.redelivered} pending=${about.pending} at=${moment(value.time)}`
+    );
   }
   if (value.streamInfo !== undefined) return status(value);
   return plain(value);
@@ -127,9 +132,25 @@ export function show(value) {
 
 function status(of) {
   const names = [
-    "bucket", "values", "history", "ttl", "markerTTL", "bucket_location", "backingStore",
-    "storage", "replicas", "description", "maxBucketSize", "maxValueSize", "max_bytes",
-    "placement", "placementCluster", "republish", "size", "metadata", "compression",
+    "bucket",
+    "values",
+    "history",
+    "ttl",
+    "markerTTL",
+    "bucket_location",
+    "backingStore",
+    "storage",
+    "replicas",
+    "description",
+    "maxBucketSize",
+    "maxValueSize",
+    "max_bytes",
+    "placement",
+    "placementCluster",
+    "republish",
+    "size",
+    "metadata",
+    "compression",
   ];
   const found = names.map((name) => `${name}=${plain(of[name])}`);
   return `${found.join(" ")} config=${plain(of.streamInfo.config)}`;
@@ -145,7 +166,9 @@ function timeless(value) {
   if (value instanceof Date) return moment(value);
   if (value && typeof value === "object") {
     return Object.fromEntries(
-      Object.keys(value).sort().map((key) => [key, timeless(value[key])]),
+      Object.keys(value)
+        .sort()
+        .map((key) => [key, timeless(value[key])]),
     );
   }
   if (typeof value === "bigint") return String(value);

@@ -9,7 +9,8 @@ async function stream(r, name, messages) {
 }
 
 const stored = (one) =>
-  one && `${one.subject}=${Buffer.from(one.data)} @${one.seq} ${one.timestamp ? "dated" : "undated"}`;
+  one &&
+  `${one.subject}=${Buffer.from(one.data)} @${one.seq} ${one.timestamp ? "dated" : "undated"}`;
 
 function about(info) {
   const { ts, created, cluster, ...rest } = info;
@@ -28,7 +29,11 @@ async function streams(r) {
   const last = { last_by_subj: "st.1" };
   await r.did("streams.getMessage(last)", jsm.streams.getMessage("st", last), stored);
   await r.did("direct.getMessage(refused)", jsm.direct.getMessage("st", last), stored);
-  await r.did("streams.update", jsm.streams.update("st", { allow_direct: true, max_msgs: 9 }), about);
+  await r.did(
+    "streams.update",
+    jsm.streams.update("st", { allow_direct: true, max_msgs: 9 }),
+    about,
+  );
   await r.did("direct.getMessage", jsm.direct.getMessage("st", last), stored);
   await r.did("direct.getMessage(next)", jsm.direct.getMessage("st", next), stored);
   await r.did("direct.getMessage(none)", jsm.direct.getMessage("st", { seq: 99 }), stored);
@@ -58,7 +63,8 @@ async function streams(r) {
 async function publish(r) {
   const config = { name: "pub", subjects: ["pub.>"], allow_msg_ttl: true, allow_rollup_hdrs: true };
   await r.did("streams.add", r.jsm.streams.add(config), about);
-  const send = (call, options) => r.did(`publish ${call}`, r.js.publish("pub.a", call, options), plain);
+  const send = (call, options) =>
+    r.did(`publish ${call}`, r.js.publish("pub.a", call, options), plain);
   await send("plain", {});
   await send("id", { msgID: "one" });
   await send("id again", { msgID: "one" });
@@ -104,7 +110,10 @@ async function fetch(r) {
 async function acks(r) {
   await stream(r, "acks", 6);
   const config = {
-    durable_name: "d", ack_policy: "explicit", max_deliver: 3, max_ack_pending: 1,
+    durable_name: "d",
+    ack_policy: "explicit",
+    max_deliver: 3,
+    max_ack_pending: 1,
     ack_wait: 60_000_000_000,
   };
   await r.did("consumers.add", r.jsm.consumers.add("acks", config), about);
@@ -125,7 +134,11 @@ async function acks(r) {
 
 async function consume(r) {
   await stream(r, "consume", 25);
-  const config = { durable_name: "d", ack_policy: "explicit", filter_subjects: ["consume.0", "consume.2"] };
+  const config = {
+    durable_name: "d",
+    ack_policy: "explicit",
+    filter_subjects: ["consume.0", "consume.2"],
+  };
   await r.did("consumers.add", r.jsm.consumers.add("consume", config), about);
   const consumer = await r.js.consumers.get("consume", "d");
   const found = [];
@@ -181,19 +194,46 @@ async function push(r) {
 async function consumers(r) {
   const { jsm } = r;
   await stream(r, "cons", 3);
-  const add = (call, config) => r.did(`consumers.add ${call}`, async () => jsm.consumers.add("cons", config), about);
+  const add = (call, config) =>
+    r.did(`consumers.add ${call}`, async () => jsm.consumers.add("cons", config), about);
   await add("plain", { durable_name: "plain", ack_policy: "explicit" });
   await add("same", { durable_name: "plain", ack_policy: "explicit" });
   await add("other", { durable_name: "plain", ack_policy: "none" });
   await add("bad name", { durable_name: "a.b", ack_policy: "none" });
-  await add("start", { durable_name: "start", ack_policy: "none", deliver_policy: "by_start_sequence", opt_start_seq: 2 });
-  await add("no start", { durable_name: "no_start", ack_policy: "none", deliver_policy: "by_start_sequence" });
-  await add("overlap", { durable_name: "over", ack_policy: "none", filter_subjects: ["cons.1", "cons.*"] });
-  await add("backoff", { durable_name: "backoff", ack_policy: "explicit", max_deliver: 4, backoff: [1e9, 6e10] });
-  await r.did("consumers.update", jsm.consumers.update("cons", "plain", { description: "changed" }), about);
+  await add("start", {
+    durable_name: "start",
+    ack_policy: "none",
+    deliver_policy: "by_start_sequence",
+    opt_start_seq: 2,
+  });
+  await add("no start", {
+    durable_name: "no_start",
+    ack_policy: "none",
+    deliver_policy: "by_start_sequence",
+  });
+  await add("overlap", {
+    durable_name: "over",
+    ack_policy: "none",
+    filter_subjects: ["cons.1", "cons.*"],
+  });
+  await add("backoff", {
+    durable_name: "backoff",
+    ack_policy: "explicit",
+    max_deliver: 4,
+    backoff: [1e9, 6e10],
+  });
+  await r.did(
+    "consumers.update",
+    jsm.consumers.update("cons", "plain", { description: "changed" }),
+    about,
+  );
   await r.did("consumers.update(missing)", jsm.consumers.update("cons", "none", {}), about);
   const hour = new Date(Date.now() + 3_600_000);
-  await r.did("consumers.pause", jsm.consumers.pause("cons", "plain", hour), ({ paused }) => paused);
+  await r.did(
+    "consumers.pause",
+    jsm.consumers.pause("cons", "plain", hour),
+    ({ paused }) => paused,
+  );
   await r.did("consumers.resume", jsm.consumers.resume("cons", "plain"), ({ paused }) => paused);
   await r.did("consumers.info", jsm.consumers.info("cons", "plain"), about);
   await r.did("consumers.info(missing)", jsm.consumers.info("cons", "none"), about);

@@ -14,7 +14,17 @@ async function keys(r) {
   await kv.purge("a.5");
   await r.all("Bucket.keys", kv.keys());
   for (const filter of [
-    "a.1", "a.*", "a.>", ["b", "a.2"], ["a.*", "b"], ">", "zzz", "a.4", "a b", ["a.*", "a.>"], [],
+    "a.1",
+    "a.*",
+    "a.>",
+    ["b", "a.2"],
+    ["a.*", "b"],
+    ">",
+    "zzz",
+    "a.4",
+    "a b",
+    ["a.*", "a.>"],
+    [],
   ]) {
     await r.all(`Bucket.keys(${JSON.stringify(filter)})`, (async () => kv.keys(filter))());
   }
@@ -68,7 +78,11 @@ async function watch(r) {
     ["AllHistory, one key", { include: KvWatchInclude.AllHistory, key: "b" }],
     ["UpdatesOnly, headers_only", { include: KvWatchInclude.UpdatesOnly, headers_only: true }],
   ]) {
-    const iterator = await r.did(`Bucket.watch ${call}`, () => kv.watch(options), () => "ok");
+    const iterator = await r.did(
+      `Bucket.watch ${call}`,
+      () => kv.watch(options),
+      () => "ok",
+    );
     if (options.include !== KvWatchInclude.UpdatesOnly && options.key !== "none") {
       await r.read(`initial entries ${call}`, iterator, (entry) => entry.delta === 0);
     }
@@ -81,9 +95,17 @@ async function watch(r) {
     iterator.stop();
   }
   for (const key of ["", ".a", "a.", "a b", "a..b", "ä"]) {
-    await r.did(`Bucket.watch(${JSON.stringify(key)})`, async () => kv.watch({ key }), () => "ok");
+    await r.did(
+      `Bucket.watch(${JSON.stringify(key)})`,
+      async () => kv.watch({ key }),
+      () => "ok",
+    );
   }
-  await r.did("overlap", async () => kv.watch({ key: ["x.*", "x.>"] }), () => "ok");
+  await r.did(
+    "overlap",
+    async () => kv.watch({ key: ["x.*", "x.>"] }),
+    () => "ok",
+  );
 }
 
 async function watchMany(r) {
