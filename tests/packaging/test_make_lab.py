@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.require import require
-from tests.support.wait import HANG_S
+from tests.support.wait import HANG_S, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -131,7 +131,4 @@ def test_shutdown_leaves_no_processes(lab):
     _, _, server = lab
     os.killpg(server.pid, signal.SIGTERM)
     server.wait(HANG_S)
-    give_up = time.monotonic() + HANG_S
-    while members(server.pid) and time.monotonic() < give_up:
-        subprocess.run(["ps", "-p", str(server.pid)], capture_output=True, check=False)
-    assert members(server.pid) == []
+    eventually(lambda: not members(server.pid), what="all of its processes have exited")
