@@ -4,9 +4,12 @@ A 1-2 put k a → 1             got revision 1
 B 3-4 get k → 1 a             found value a at revision 1; `→ nothing` if there was none
 A 3-5 update k b if 1 → no    was rejected
 B 6-  delete k d → ?          has an unknown outcome
+A 7-8 put k a until 20 → 2    may expire from time 20 on
 """
 
 from heapq import heappop, heappush
+
+from msgspec.structs import replace
 
 from kvcore.sim.faults.operations import History
 
@@ -18,8 +21,10 @@ def parse_history(text):
         client, times, kind, key, *more = call.split()
         began, _, ended = times.partition("-")
         value = None if kind == "get" else more[0].encode()
-        expected = int(more[-1]) if kind == "update" else 0
+        expected = int(more[2]) if kind == "update" else 0
         number = history.begin(client, kind, key, value, expected, int(began))
+        if "until" in more:
+            history.operations[number] = replace(history.operations[number], expires=int(more[-1]))
         match result.split():
             case ["?"]:
                 history.unknown(number, "")

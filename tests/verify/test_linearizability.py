@@ -129,6 +129,75 @@ INVALID = {  # history, counterexample (operation numbers) and reason
     ),
 }
 
+# For each rule: a history, a text for its blank that satisfies the rule, and one that violates it.
+RULES = {
+    "a get returns the latest value":
+        ("A 1-2 put k a → 1; B 3-4 get k → 1 {}", "a", "b"),
+    "a get returns the latest revision":
+        ("A 1-2 put k a → 1; B 3-4 get k → {} a", 1, 2),
+    "an empty get needs a delete":
+        ("A 1-2 put k a → 1; A 3- {} k b → ?; B 4-5 get k → nothing", "delete", "put"),
+    "a create needs a key without a value":
+        ("A 1-2 {} k a → 1; B 3-4 create k b → 2", "purge", "put"),
+    "an update needs the latest revision":
+        ("A 1-2 put k a → 1; B 3-4 update k b if {} → 2", 1, 0),
+    "a write raises the revision":
+        ("A 1-9 put k a → 1; B 1-9 put k b → {}", 2, 1),
+    "an update exceeds the revision it expected":
+        ("A 1- put k a → ?; B 2-3 update k b if 5 → {}", 6, 5),
+    "an unrecorded revision exceeds the previous one":
+        ("A 1-2 put k a → 1; A 3-4 put k b → 0; B 5-6 get k → {} b", 2, 1),
+    "a get fixes an unrecorded revision":
+        ("A 1-2 put k a → 0; B 3-4 get k → 1 a; B 5-6 get k → {} a", 1, 2),
+    "a get follows a write that has ended":
+        ("A 1-2 put k a → 0; B {}-4 get k → nothing", 2, 3),
+    "a get follows a get that has ended":
+        ("A 1-9 put k a → 0; B 2-3 get k → 0 a; C {}-5 get k → nothing", 3, 4),
+    "a long operation does not excuse a stale read":
+        ("A 1-3 put k a → 0; B 2-9 put k b → 0; C {}-5 get k → nothing", 3, 4),
+    "a rejected write has no effect":
+        ("A 1-2 put k a → {}; B 3-4 get k → 0 a", "?", "no"),
+    "an unknown write takes effect after its start":
+        ("B 1-2 get k → 0 a; A {}- put k a → ?", 2, 3),
+    "an unknown write takes effect at most once":
+        ("A 1- put k a → ?; B 2-3 get k → 0 a; B 4-5 put k b → 0; B 6-7 get k → 0 {}", "b", "a"),
+    "an unknown update needs the latest revision":
+        ("A 1-2 put k a → 2; A 3- update k b if {} → ?; B 4-5 get k → 3 b", 2, 1),
+    "an unknown create needs a key without a value":
+        ("A 1-2 {} k a → 1; A 3- create k b → ?; B 4-5 get k → 2 b", "delete", "put"),
+    "a write affects only its own key":
+        ("A 1-2 put {} a → 0; B 3-4 get k → 0 a", "k", "j"),
+    "a revision that was read belongs to one key":
+        ("A 1- put k a → ?; B 2-9 put j b → 5; C 3-9 get k → {} a", 4, 5),
+    "any higher revision ends a write":
+        ("A 1-20 put k a → 4; B 2-20 put j b → 5; C 3-4 put i c → {}; C 5-6 get k → nothing", 3, 6),
+    "a get proves that earlier revisions exist":
+        ("A 1- put k a → ?; B 2-3 get k → 5 a; B 4-5 put j b → {}", 6, 4),
+    "an update proves that its expected revision exists":
+        ("A 1- put k a → ?; B 2-3 update k b if 5 → 0; B 4-5 put j c → {}", 6, 4),
+    "a revision that was read orders an unknown write":
+        ("A 1-2 put j a → 5; A 3- put k b → ?; B 4-5 get k → {} b", 6, 4),
+    "an expected revision orders an unknown write":
+        ("A 1-2 put j a → 5; A 3- put k b → ?; B 4-5 update k c if {} → 7", 6, 4),
+    "a get finds an entry until it expires":
+        ("A 1-2 put k a until {} → 1; B 3-4 get k → nothing", 4, 5),
+    "a create fails until the entry expires":
+        ("A 1-2 put k a until {} → 1; B 3-4 create k b → 2", 4, 5),
+    "an expired entry stays expired":
+        ("A 1-2 put k a until 3 → 1; B 4-5 get k → nothing; B 6-7 get k → {}", "nothing", "1 a"),
+    "an expiry marker has a new revision":
+        ("A 1-2 put k a until 3 → 1; B 4-5 get k → nothing; B 6-7 update k b if {} → 3", 2, 1),
+    "a write replaces the expiry time":
+        ("A 1-2 put k a until 5 → 1; A 3-4 put k b {} → 2; B 6-7 get k → nothing", "until 5", ""),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_one_violation_of_a_rule_makes_a_valid_history_invalid(rule):
+    template, *blanks = RULES[rule]
+    histories = [parse_history(template.format(blank).replace(";", "\n")) for blank in blanks]
+    assert [check_linearizability(each).result for each in histories] == ["valid", "invalid"]
+
 
 @pytest.mark.parametrize("name", VALID)
 def test_accepts_linearizable_history(name):
