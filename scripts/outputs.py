@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import sys
 import tempfile
+from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -74,6 +75,7 @@ def clean(notebook: nbformat.NotebookNode) -> nbformat.NotebookNode:
 
 def create_client(notebook: nbformat.NotebookNode, **options: Any) -> NotebookClient:
     """Return a client that treats the output of an `interactive` callback as its cell's own."""
+    import_module("matplotlib.font_manager")  # so that its startup messages stay out of the cells
     client = NotebookClient(notebook, **options)
     # nbclient's Output widget sends on the socket that it is polling for the cell's reply. That can
     # consume ZeroMQ's edge-triggered wakeup, and the reply then waits until the cell's timeout.

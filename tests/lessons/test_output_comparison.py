@@ -1,29 +1,56 @@
-"""What nbval reports when a diagram differs from its stored output."""
+"""Which differences from a stored output nbval reports, and how."""
 
+import os
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import nbformat
 import pytest
+from nbformat.v4 import new_code_cell, new_notebook, new_output
 
+from kvcore.lessons import COURSE
 from kvcore.viz import call_diagram
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+# Matplotlib starts a timer that reports a font scan after five seconds. Here it fires at once.
+IMPORT_WITH_SLOW_FONT_SCAN = """
+from unittest.mock import patch
+
+with patch("threading.Timer.start", lambda timer: timer.function()):
+    import matplotlib.font_manager
+"""
+
+
+def run_nbval(folder, *cells):
+    nbformat.write(new_notebook(cells=list(cells)), folder / "lesson.ipynb")
+    shutil.copy(COURSE / "conftest.py", folder)
+    command = [sys.executable, "-m", "pytest", "--nbval", "--color=no", "-rA"]
+    return subprocess.run(command, cwd=folder, capture_output=True, check=False).stdout
+
+
 def test_changed_diagram_is_reported_as_svg_source(tmp_path):
     stored = call_diagram(["ann"], [], alt="A lane.")
     data = {"text/html": stored.html(), "text/plain": stored.text()}
-    cell = nbformat.v4.new_code_cell(
+    cell = new_code_cell(
         "from kvcore.viz import *\nshow(call_diagram(['bo'], [], alt='A lane.'))",
-        outputs=[nbformat.v4.new_output("display_data", data)],
+        outputs=[new_output("display_data", data)],
         execution_count=1,
     )
-    nbformat.write(nbformat.v4.new_notebook(cells=[cell]), tmp_path / "changed.ipynb")
-    shutil.copy(Path(__file__).parents[2] / "course" / "conftest.py", tmp_path)
-    command = [sys.executable, "-m", "pytest", "--nbval", "--color=no"]
-    report = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False).stdout
+    report = run_nbval(tmp_path, cell)
     assert b">bo</text>" in report
     assert b">ann</text>" in report
     assert b"base64" not in report
+
+
+@pytest.mark.parametrize("is_writable", [True, False], ids=["new home", "unwritable home"])
+def test_stderr_fails_a_cell_but_matplotlib_startup_does_not(is_writable, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path) if is_writable else os.devnull)
+    for name in ("MPLCONFIGDIR", "XDG_CACHE_HOME", "XDG_CONFIG_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    sources = [IMPORT_WITH_SLOW_FONT_SCAN, "font = matplotlib.font_manager.findfont('missing')"]
+    report = run_nbval(tmp_path, *(new_code_cell(each, execution_count=1) for each in sources))
+    assert b"PASSED lesson.ipynb::Cell 0" in report
+    assert b"FAILED lesson.ipynb::Cell 1" in report
+    assert b"Unexpected output fields from running code: {'stderr'}" in report
