@@ -46,7 +46,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - run: pip install uv && make lab LAB_ARGS=--copy-only && make test
+      - run: pip install uv && make lab LAB_ARGS=--copy-only && make test EXTENDED=1
   windows:
     runs-on: windows-latest
     timeout-minutes: 45

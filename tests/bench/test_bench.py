@@ -9,6 +9,7 @@ from tests.support.require import require
 
 @pytest.mark.slow
 @pytest.mark.nats
+@pytest.mark.repeat
 def test_separate_runs_update_their_own_sections_of_the_page(tmp_path, monkeypatch):
     require("go")
     # Imported here so that test collection does not load matplotlib.
