@@ -35,7 +35,7 @@ class ComposeProject:
 
     def healthy(self, count: int) -> None:
         """Wait until `count` containers are running and healthy."""
-        eventually(lambda: self._health() == ["healthy"] * count)
+        eventually(lambda: self._health() == ["healthy"] * count, pause=0.5)  # each poll is costly
 
     def _health(self) -> list[str]:
         client = connect()

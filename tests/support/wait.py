@@ -12,7 +12,9 @@ HANG_S = 600.0  # only ends tests that hang: far more than anything takes on a s
 PAGE_S = 180.0  # the same for an element of a page, which appears in seconds
 
 
-def eventually(condition: Callable[[], T], within: float = HANG_S, what: str = "") -> T:
+def eventually(
+    condition: Callable[[], T], within: float = HANG_S, what: str = "", pause: float = PAUSE_S
+) -> T:
     """Poll `condition` and return its first true result. Fail after `within` seconds."""
     deadline = time.monotonic() + within
     never = threading.Event()
@@ -24,4 +26,4 @@ def eventually(condition: Callable[[], T], within: float = HANG_S, what: str = "
             raise AssertionError(
                 f"not within {within} s: {what or condition}; last result {result!r}"
             )
-        never.wait(PAUSE_S)
+        never.wait(pause)

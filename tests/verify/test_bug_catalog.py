@@ -150,7 +150,7 @@ NEW_DISK = {"faults": {"new-disk": 1}}
 )
 def test_short_fault_run_detects_injected_bug(bug, config, kind, first):
     """`first` is the seed most likely to detect the bug. Trying it first only saves time."""
-    for seed in (first, *range(SEEDS)):
+    for seed in dict.fromkeys([first, *range(SEEDS)]):
         violations = fault_run(seed, replace(QUICK, bug=bug, **config)).violations
         if kind in {violation.kind for violation in violations}:
             return
