@@ -34,6 +34,7 @@ async def connect():
 with sweeps._open_text_bar(1):
     print(run(connect()))
 """
+ASK_AFTER = "from kvcore.lab.jupyterlite import long_cells\nlong_cells.ASK_SECONDS = float('{}')"
 CHECK = "from kvcore.lab import check\ncheck('01a', get_text)"
 
 
@@ -149,6 +150,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
 
     assert "NOT YET" in lab.run(WRONG + CHECK)
     assert "PASS" in lab.run(RIGHT + CHECK)
+    lab.run(ASK_AFTER.format(5))
     lab.start("while True:\n    pass")
     page.locator(".kv-progress").wait_for()
     box = page.locator(".jp-Stdin-input")
@@ -157,6 +159,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     with pytest.raises(Exception, match="KeyboardInterrupt"):
         lab.finish()
     page.locator(".kv-progress").wait_for(state="detached")
+    lab.run(ASK_AFTER.format("inf"))
 
     lab.js("await app.commands.execute('docmanager:save');")
     count = len(notebooks()) + 2  # and the start page and the glossary
@@ -185,7 +188,7 @@ def test_a_notebook_runs_in_jupyterlite(site, page, notebook, record_property):
     record_property(SKIPPED_CELLS, len(skipped))
     for cell_id in skipped:
         lab.js("cells.find(cell => cell.id === given).setSource('');", cell_id)
-    lab.run("from kvcore.lab.jupyterlite import long_cells\nlong_cells.ASK_SECONDS = float('inf')")
+    lab.run(ASK_AFTER.format("inf"))
     lab.run_all()
     assert lab.errors() == []
     assert lab.run(EXPERIMENT) == "True\n"
