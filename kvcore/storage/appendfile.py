@@ -383,10 +383,11 @@ class AppendFile:
         for body in self._unread:
             bytes_read += HEADER_BYTES + len(body)
             live_keys = [key for key in keys_written(body) if generation_of(key) == generation]
-            if live_keys and is_ahead:
-                logged_values = dict(decode_batch(body).writes)
-                pairs |= {key: logged_values[key] for key in live_keys}
-                continue
+            if is_ahead:
+                if live_keys:
+                    logged_values = dict(decode_batch(body).writes)
+                    pairs |= {key: logged_values[key] for key in live_keys}
+                continue  # ignore the budget, because a later record may overwrite these values
             for key in live_keys:
                 pairs[key] = value = get(key)
                 size += len(value or b"")
