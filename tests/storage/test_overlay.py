@@ -1,5 +1,8 @@
 """An overlay makes pending writes readable and collects them into one batch."""
 
+from string import ascii_lowercase
+
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -126,6 +129,28 @@ def test_sorted_keys_split_and_join_their_chunks(monkeypatch):
                 del there[gone]
     assert sorted_keys.first(b"", None, 1000) == sorted(there)
     assert max(map(len, sorted_keys._chunks)) <= 8
+
+
+@pytest.fixture
+def letters(monkeypatch):
+    monkeypatch.setattr(ordered, "CHUNK_KEYS", 4)
+    letters = SortedKeys("")
+    for letter in ascii_lowercase:
+        letters.add(letter)
+    return letters
+
+
+def test_sorted_key_ranges_span_chunks(letters):
+    assert letters.first("c", None, 3) == list("cde")
+    assert letters.take_range("c", "k") == list("cdefghij")
+    assert letters.between("", "m") == list("abkl")
+
+
+@pytest.mark.parametrize("count", [4, 26], ids=["first chunk", "all chunks"])
+def test_smallest_key_can_be_added_after_its_chunk_is_removed(letters, count):
+    letters.remove_all(list(ascii_lowercase[:count]))
+    letters.add("a")
+    assert letters.between("", None) == ["a", *ascii_lowercase[count:]]
 
 
 def test_keys_of_a_group_sort_by_number_and_stay_within_their_range():
