@@ -132,6 +132,15 @@ def test_rejects_invalid_output_with_reason(adapter, output, text):
         raft.ready()
 
 
+def test_rejects_endless_output(adapter, monkeypatch):
+    monkeypatch.setattr("kvcore.raft.custom._MAX_OUTPUTS", 1)
+    raft, scripted = adapter
+    scripted.outputs = [Output(HardState(2, "n1"), messages=(("n2", VOTE_REQUEST),))] * 2
+    raft.ready()
+    with pytest.raises(CustomCodeError, match="something new each time"):
+        raft.ready()
+
+
 def test_applied_entry_cannot_be_replaced(adapter):
     raft, scripted = adapter
     scripted.outputs = [Output(entries=(new_entry(2, 1, b"x"),), commit=2)]

@@ -144,6 +144,15 @@ def test_pipelining_stops_at_window_and_resumes_on_acks(group):
     assert len(group.applied("b")) == limits.APPENDS_IN_FLIGHT_COUNT + 10
 
 
+def test_ack_frees_only_its_own_slot_in_the_window(group, monkeypatch):
+    monkeypatch.setattr(limits, "APPENDS_IN_FLIGHT_COUNT", 2)
+    group["a"].limit_appends(1)  # one entry per message
+    group.propose("a", b"1", b"2", b"3", b"4")
+    group.deliver("a", "b")
+    group.deliver("b", "a")
+    assert [message.entries[0].data for message in group.pending("a", "b")] == [b"2", b"3"]
+
+
 def test_proposals_are_batched_up_to_size_limit(group):
     group.propose("a", *[b"x"] * 64)
     assert [len(m.entries) for _, m in group.in_flight] == [64, 64]
