@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from kvcore.jetstream.acks import parse_nak_delay
 from kvcore.jetstream.commands import DeleteMessage, Expire, Purge
+from kvcore.jetstream.consumer import redelivery
 from kvcore.jetstream.stream.consumer_state import ConsumerState
 from kvcore.limits import SECOND_NS
 from tests.support.api_harness import INBOX, ApiHarness
@@ -120,6 +121,17 @@ def test_in_progress_ack_resets_ack_wait(api):
     api.acknowledge(one, b"+WPI")
     assert api.pass_time(SECOND_NS * 3 // 4) == []
     assert seqs(api.pass_time(SECOND_NS // 4)) == [1]
+
+
+def test_redelivers_on_time_while_another_ack_timer_is_restarted(api, monkeypatch):
+    monkeypatch.setattr(redelivery, "_SLACK_COUNT", 0)
+    one, _, three = put_and_deliver(api, "a", "b", "c", ack_wait=SECOND_NS)
+    api.acknowledge(one, b"-NAK 1h")
+    for _ in range(20):
+        api.pass_time(1)
+        api.acknowledge(three, b"+WPI")
+    assert len(api.hosted["KV_b"].get("d")._redelivery._heap) < 20
+    assert seqs(api.pass_time(SECOND_NS - 20)) == [2]
 
 
 def test_backoff_sets_delay_per_redelivery(api):
@@ -261,6 +273,26 @@ def test_purge_visits_only_unacked_messages(api, monkeypatch):
     api.handle_outcomes("KV_b", [api.commit("KV_b", Purge("", 0, 0, "", api.now))])
     assert looked == [1, 2, 3, 1, 2, 3], "in the log's copy, then in the leader's"
     assert counters(api) == (0, 0, 0)
+
+
+def test_large_purge_clears_message_that_reached_max_deliver(api):
+    put_and_deliver(api, "a", "b", filter_subject="$KV.b.a", ack_wait=SECOND_NS, max_deliver=2)
+    api.pass_time(9 * SECOND_NS)
+    assert counters(api) == (0, 1, 0)
+    api.ask("STREAM.PURGE.KV_b")  # removes more messages than the consumer tracks
+    assert counters(api) == (0, 0, 0)
+
+
+def test_ack_all_floor_does_not_depend_on_size_of_removal():
+    def floor_after(removed):
+        state = ConsumerState("all", 1, 0)
+        for consumer_seq, seq in enumerate([1, 2, 1, 3, 4], 1):
+            state.deliver(seq, consumer_seq, 2 if seq in state.pending else 1)
+        state.ack(1, 3)  # the redelivery
+        state.settle_removed(removed, lambda seq: seq not in removed)
+        return state.floor_consumer, state.floor_stream
+
+    assert floor_after([3, 2, *range(10, 20)]) == floor_after([3, 2])
 
 
 class CountingDict(OrderedDict):

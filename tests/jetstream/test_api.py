@@ -483,3 +483,11 @@ def test_request_without_reply_subject_runs_without_response(api):
     (action,) = api.core.handle("$JS.API.STREAM.DELETE.KV_A", "", b"", START)
     assert isinstance(action, ProposeMeta)
     assert api.apply_meta(action.command) == []
+
+
+def test_stream_names_are_paginated(api, monkeypatch):
+    monkeypatch.setattr(limits, "NAMES_PAGE_COUNT", 2)
+    api.make("KV_B")
+    api.make("KV_C")
+    pages = [api.ask("STREAM.NAMES", {"offset": offset})["streams"] for offset in (0, 2)]
+    assert pages == [["KV_A", "KV_B"], ["KV_C"]]

@@ -7,6 +7,7 @@ import pytest
 from kvcore import limits
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.commands import CreateConsumer, DeleteConsumer, DeleteMessage, Publish, Purge
+from kvcore.jetstream.consumer import flow_control, registry
 from kvcore.jetstream.consumer.consumer import RESUMED
 from kvcore.jetstream.consumer.registry import Consumers
 from kvcore.limits import MILLISECOND_NS, SECOND_NS
@@ -434,6 +435,61 @@ def test_flow_control_ids_are_unique(api):
     flow = api.hosted["KV_b"].get("c1")._flow
     ids = [flow._next_id() for _ in range(2000)]
     assert len(dict.fromkeys(ids)) == len(ids)
+
+
+@pytest.mark.parametrize("ack_policy", ["none", "explicit"])
+@pytest.mark.parametrize(
+    ("sizes", "counts"),
+    [([600] * 6, [2, 3]), ([600, 5000, 600], [2, 1])],
+    ids=["bytes after the request stay in flight", "message larger than the window"],
+)
+def test_flow_reply_reopens_full_window(api, monkeypatch, ack_policy, sizes, counts):
+    monkeypatch.setattr(limits, "FLOW_WINDOW_FIRST_BYTES", 1000)
+    for number, size in enumerate(sizes):
+        api.put(f"k{number}", bytes(size))
+    api.watch(flow_control=True, idle_heartbeat=SECOND_NS, ack_policy=ack_policy)
+    api.subscribe()
+    before = api.poll()
+    (request,) = flow_requests(before)
+    api.hosted["KV_b"].on_flow_reply(request, api.now)
+    assert [len(summarize(before)), len(summarize(api.poll()))] == counts
+
+
+def test_flow_control_ids_wrap_around(monkeypatch):
+    monkeypatch.setattr(flow_control, "_ID_COUNT", 3)
+    flow = flow_control.FlowWindow("KV_b", "c1")
+    assert [flow._next_id() for _ in range(4)] == ["0001", "0002", "0000", "0001"]
+
+
+def test_consumers_share_the_message_budget_of_a_poll(api):
+    put_keys(api, "a", "b")
+    api.watch("c1")
+    api.watch("c2")
+    api.subscribe()
+    assert [len(api.poll(budget=3)) for _ in range(3)] == [3, 1, 0]
+
+
+@pytest.mark.parametrize("ack_policy", ["none", "explicit"])
+def test_poll_stops_at_byte_budget(api, monkeypatch, ack_policy):
+    monkeypatch.setattr(limits, "DELIVERIES_PER_ITERATION_BYTES", 200)
+    for key in "abcd":
+        api.put(key, bytes(100))
+    for name in ("c1", "c2"):
+        api.watch(name, idle_heartbeat=SECOND_NS, ack_policy=ack_policy)
+    api.subscribe()
+    assert [len(api.poll()) for _ in range(5)] == [2, 2, 2, 2, 0]
+
+
+def test_heartbeat_is_on_time_after_other_consumers_are_deleted(api, monkeypatch):
+    monkeypatch.setattr(registry, "_SLACK_COUNT", 0)
+    api.subscribe()
+    for name in "abcd":
+        api.watch(name, idle_heartbeat=60 * SECOND_NS)
+    api.watch("frequent", idle_heartbeat=SECOND_NS)
+    api.poll()
+    for name in "bcd":  # enough to rebuild the heap of deadlines
+        api.ask(f"CONSUMER.DELETE.KV_b.{name}")
+    assert len(api.pass_time(SECOND_NS)) == 1
 
 
 def test_deadline_is_none_when_there_is_nothing_to_wait_for(api):

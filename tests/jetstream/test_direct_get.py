@@ -201,6 +201,24 @@ def test_batch_is_read_lazily(api):
     assert rest[-1].get("Nats-Num-Pending") == "1"
 
 
+def test_batch_spans_search_slices(api, monkeypatch):
+    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", 2)
+    assert direct(api, {"seq": 1, "batch": 3}) == ["1:4:0", "3:3:1", "4:2:3", "204 EOB 2 4"]
+
+
+def test_batch_without_max_bytes_stops_at_output_limit(api, monkeypatch):
+    monkeypatch.setattr(limits, "PENDING_OUTPUT_BYTES", 10)
+    assert direct(api, {"seq": 4, "batch": 3}) == ["4:2:0", "5:1:4", "204 EOB 1 5"]
+
+
+def test_end_of_batch_counts_messages_stored_meanwhile(api):
+    (action,) = api.core.handle("$JS.API.DIRECT.GET.D", "r", b'{"seq":1,"batch":9}', api.now)
+    next(action.parts)
+    api.commit("D", Publish("d.9", "", None, b"new", api.now))
+    *_, end = action.parts
+    assert headers.parse(end.header).get("Nats-Num-Pending") == "1"
+
+
 MESSAGE_GET = [
     ({"seq": 1}, {"subject": "d.0", "seq": 1, "data": "djA=", "time": "2026-01-01T00:00:00Z"}),
     (

@@ -152,3 +152,25 @@ def test_incremental_search_returns_surviving_initial_messages(
             apply_step(messages, next(changes, ("none",)))
             gone += [seq for seq in there if seq not in messages and seq not in found]
         assert found == [seq for seq in expected[number] if seq not in gone]
+
+
+@pytest.mark.parametrize("gap", range(6))
+def test_next_seq_crosses_a_gap_of_any_length(small_slices, gap):
+    messages, model = build([("append", "k", 0), ("skip_to", gap + 1)] * 3)
+    assert messages.next_seq((), 2) == model[1][0]
+
+
+def test_next_seq_finds_match_beyond_probe_and_first_slice(small_slices, monkeypatch):
+    monkeypatch.setattr("kvcore.jetstream.stream.messages.PROBE_COUNT", 2)
+    messages, _ = build([("append", f"k.{key}", 0) for key in "aaaab"])
+    assert messages.next_seq(("*.b",)) == 5
+
+
+def test_removes_short_prefix_of_stream_with_many_subjects():
+    messages, _ = build([("append", f"k.{number}", 0) for number in range(20)])
+    assert messages.remove_below(("k.*",), 3) == [1, 2]
+
+
+def test_deleted_list_is_capped_across_gaps():
+    messages, _ = build([("append", "k", 0), ("skip_to", 3)] * 3)
+    assert messages.list_deleted(3) == [2, 3, 5]

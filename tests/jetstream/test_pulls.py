@@ -100,6 +100,21 @@ def test_pull_is_dropped_after_long_disconnect(api):
     assert api.poll() == []
 
 
+def test_only_the_newest_disconnected_pulls_are_kept(api, monkeypatch):
+    monkeypatch.setattr("kvcore.limits.PULLS_WAITING_COUNT", 2)
+    api.durable("e")
+    inboxes = ["_I.1", "_I.2", "_I.3"]
+    for inbox in inboxes:
+        api.subscribe(inbox)
+        api.pull("e", inbox)
+        api.unsubscribe(inbox)
+        api.poll()
+    for inbox in inboxes:
+        api.subscribe(inbox)
+        api.put("a")
+    assert [one.to for one in api.poll()] == inboxes[1:]
+
+
 def test_inactive_threshold_starts_at_disconnect(api):
     api.durable("e", inactive_threshold=5 * SECOND_NS)
     api.pull("e", body={"batch": 1})

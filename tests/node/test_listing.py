@@ -340,7 +340,7 @@ def test_subject_page_size_is_bounded(monkeypatch, step):
         assert answer["total"] == 1_500
         found += answer["state"]["subjects"]
         limit += answer["limit"]
-        assert limit == len(found) or limit > 1_500
+        assert limit == len(found) or limit > len(found) == 1_500
     assert found == server.node.streams["KV_b"].messages.find_candidates(())
 
 

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from kvcore.jetstream.stream import sources
 from kvcore.node.io import ClientData, Synced, TimerFired
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.storage.appendfile import AppendFile
@@ -245,6 +246,33 @@ def test_mirror_catches_up_in_batches(server):
     assert server.subjects_by_seq("M") == server.subjects_by_seq("O")
     copied = [turn for turn in server.iterations if turn.sync is not None]
     assert len(copied) >= 3
+
+
+def test_mirror_copies_messages_beyond_the_byte_limit_of_a_batch(server, monkeypatch):
+    monkeypatch.setattr(sources, "COPIES_PER_ITERATION_BYTES", 100)
+    for size in (60, 60, 200, 60):
+        server.put("o.a", bytes(size))
+    server.make("M", mirror={"name": "O"})
+    assert list(server.subjects_by_seq("M")) == [1, 2, 3, 4]
+
+
+def test_mirror_keeps_scanning_after_a_batch_without_matches(server, monkeypatch):
+    monkeypatch.setattr(sources, "COPY_SCAN_COUNT", 2)
+    for key in "aaaaaaab":
+        server.put(f"o.{key}")
+    server.make("M", mirror={"name": "O", "filter_subject": "o.b"})
+    assert server.subjects_by_seq("M") == {8: "o.b"}
+
+
+def test_batch_from_large_origin_is_bounded_and_estimates_lag(server, monkeypatch):
+    monkeypatch.setattr(sources, "COPY_SCAN_COUNT", 2)
+    for key in "abxxxxc":
+        server.put(f"o.{key}")
+    server.ask("STREAM.PURGE.O", {"filter": "o.x"})
+    origin = server.node.streams["O"].messages
+    batch = sources.read_origin_batch(origin, (), "", after=0, ahead=1, most=1)
+    assert [message.seq for message in batch.messages] == [1]
+    assert 2 <= batch.lag <= len(origin)
 
 
 def test_skips_large_sequence_gap_in_origin(server):

@@ -13,6 +13,8 @@ from heapq import heapify, heappop, heappush
 from kvcore.jetstream.stream.consumer_config import ConsumerConfig
 from kvcore.limits import CONSUMER_TIMER_MIN_NS, Nanos
 
+_SLACK_COUNT = 64  # a heap of this size is not worth a rebuild
+
 
 class Redelivery:
     """The ack timers and redelivery queue of one consumer."""
@@ -90,6 +92,6 @@ class Redelivery:
     def _set_deadline(self, seq: int, deadline: Nanos) -> None:
         self._due[seq] = deadline
         heappush(self._heap, (deadline, seq))
-        if len(self._heap) > 64 and len(self._heap) > 4 * len(self._due):
+        if len(self._heap) > _SLACK_COUNT and len(self._heap) > 4 * len(self._due):
             self._heap = [(deadline, seq) for seq, deadline in self._due.items()]
             heapify(self._heap)
