@@ -491,3 +491,11 @@ def test_stream_names_are_paginated(api, monkeypatch):
     api.make("KV_C")
     pages = [api.ask("STREAM.NAMES", {"offset": offset})["streams"] for offset in (0, 2)]
     assert pages == [["KV_A", "KV_B"], ["KV_C"]]
+
+
+def test_consumer_list_is_paginated(api, monkeypatch):
+    monkeypatch.setattr(limits, "LIST_PAGE_COUNT", 2)
+    for name in "abc":
+        api.watch(name, "KV_A")
+    pages = [api.ask("CONSUMER.LIST.KV_A", {"offset": offset})["consumers"] for offset in (0, 2)]
+    assert [[info["name"] for info in page] for page in pages] == [["a", "b"], ["c"]]

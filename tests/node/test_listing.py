@@ -297,6 +297,7 @@ def test_listing_work_per_iteration_is_bounded(searching_server):
         ({"subjects_filter": ">"}, 0, 100_000),
         ({"subjects_filter": "$KV.*.few.>"}, 999, 5),
         ({"subjects_filter": ">"}, 30_000, 5),
+        ({"subjects_filter": ">"}, 60, 100),
     ],
 )
 def test_incremental_subject_page_equals_single_step_page(monkeypatch, asked, offset, page):

@@ -254,6 +254,8 @@ def test_mirror_copies_messages_beyond_the_byte_limit_of_a_batch(server, monkeyp
         server.put("o.a", bytes(size))
     server.make("M", mirror={"name": "O"})
     assert list(server.subjects_by_seq("M")) == [1, 2, 3, 4]
+    origin = server.node.streams["O"].messages
+    assert len(sources.read_origin_batch(origin, (), "", after=0, ahead=1).messages) == 1
 
 
 def test_mirror_keeps_scanning_after_a_batch_without_matches(server, monkeypatch):

@@ -35,3 +35,13 @@ def test_timers_match_dict_model(moves):
     assert sorted(due) == sorted(k for k, at in model.items() if at <= 25)
     assert [model[k] for k in due] == sorted(model[k] for k in due)
     assert wakeups.next() == min((at for at in model.values() if at > 25), default=None)
+
+
+def test_timer_fires_on_time_while_another_is_moved_earlier():
+    timers = Timers()
+    timers.set("late", 1000)
+    timers.set("early", 1)
+    for at in range(200, 100, -1):  # enough to rebuild the heap
+        timers.set("moved", at)
+        assert timers.next() == 1
+    assert timers.take_due(1) == ["early"]
