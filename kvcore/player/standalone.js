@@ -1,7 +1,7 @@
 // Starts the player on the page that page.py builds.
 
-const recording = JSON.parse(document.getElementById("recording").textContent);
-window.player = new Player(document.getElementById("player"), recording);
+const embeddedRecording = JSON.parse(document.getElementById("recording").textContent);
+window.player = new Player(document.getElementById("player"), embeddedRecording);
 document.body.addEventListener("keydown", (event) => {
   if (event.target === document.body) window.player.onKeyDown(event);
 });
