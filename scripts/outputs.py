@@ -75,7 +75,8 @@ def clean(notebook: nbformat.NotebookNode) -> nbformat.NotebookNode:
 
 def create_client(notebook: nbformat.NotebookNode, **options: Any) -> NotebookClient:
     """Return a client that treats the output of an `interactive` callback as its cell's own."""
-    import_module("matplotlib.font_manager")  # so that its startup messages stay out of the cells
+    # Keep startup messages out of the cells. This may set MPLCONFIGDIR, which the kernel needs.
+    import_module("matplotlib.font_manager")
     client = NotebookClient(notebook, **options)
     # nbclient's Output widget sends on the socket that it is polling for the cell's reply. That can
     # consume ZeroMQ's edge-triggered wakeup, and the reply then waits until the cell's timeout.
@@ -86,10 +87,10 @@ def create_client(notebook: nbformat.NotebookNode, **options: Any) -> NotebookCl
 def execute(notebook: nbformat.NotebookNode, folder: Path) -> None:
     """Run all cells in a new kernel, with the exercises unsolved."""
     with tempfile.TemporaryDirectory() as scratch:
+        client = create_client(notebook, timeout=600, resources={"metadata": {"path": str(folder)}})
         env = dict(os.environ, KVCORE_BACKEND="sim", KVCOURSE_PROGRESS="off")
         env["KVCOURSE_RECORDED"] = "off"  # fail without a tool, and keep the stored outputs
         env["JUPYTER_RUNTIME_DIR"] = scratch
-        client = create_client(notebook, timeout=600, resources={"metadata": {"path": str(folder)}})
         client.execute(env=env)
 
 

@@ -18,8 +18,6 @@ IGNORED_OUTPUT_TAGS = {"exercise", "nbval-ignore-output"}
 def run(notebook: nbformat.NotebookNode, **environment: str) -> nbformat.NotebookNode:
     """Run all cells, continuing after errors, and return the notebook with its new outputs."""
     with tempfile.TemporaryDirectory() as scratch:
-        env = dict(os.environ, KVCORE_BACKEND="sim", KVCOURSE_PROGRESS="off")
-        env |= {"JUPYTER_RUNTIME_DIR": scratch, **environment}
         client = create_client(
             notebook,
             timeout=HANG_S,
@@ -27,6 +25,8 @@ def run(notebook: nbformat.NotebookNode, **environment: str) -> nbformat.Noteboo
             resources={"metadata": {"path": str(COURSE)}},
             config=Config({"KernelManager": choose_kernel_transport()}),
         )
+        env = dict(os.environ, KVCORE_BACKEND="sim", KVCOURSE_PROGRESS="off")
+        env |= {"JUPYTER_RUNTIME_DIR": scratch, **environment}
         return client.execute(env=env)
 
 
