@@ -77,6 +77,7 @@ from kvcore.verify.shrinking import remove_unneeded
 _LEADER_SECONDS = 2.0
 _CONVERGENCE_SECONDS = 30.0
 _BOOTSTRAP_SECONDS = 10.0
+_WATCH_SECONDS = 30.0  # nats-py restarts a silent watch within 20 s
 _STEP_SECONDS = 0.05
 _GC_THRESHOLD_COUNT = 100_000  # allocations between garbage collections
 _HANG_NS = 600 * SECOND_NS
@@ -138,6 +139,8 @@ def draw_config(seed: int) -> FaultRunConfig:
     replicas = rng.choice((1, 2, 3, 3, 3, servers))
     # With fewer than three replicas, no majority survives the loss of a disk.
     names = [name for name in get_args(FaultName) if replicas > 2 or name not in DATA_LOSS]
+    watch_rng = Random(f"watchers {seed}")
+    has_quiet_watchers = watch_rng.random() < 0.6
     return FaultRunConfig(
         servers=servers,
         replicas=replicas,
@@ -155,6 +158,8 @@ def draw_config(seed: int) -> FaultRunConfig:
             pause=rng.choice((0.15, 0.3)),
             direct=rng.random() < 0.5,
             has_ids=rng.random() < 0.3,
+            has_quiet_watchers=has_quiet_watchers,
+            limits_consumers=has_quiet_watchers and watch_rng.random() < 0.5,
         ),
         has_leases=rng.random() < 0.3,
     )
@@ -398,6 +403,11 @@ async def _run_workload_with_faults(
     service = ServiceObserver(simulation, subjects)
     outcome.faults = _choose_faults(rng, config, outcome.seed)
     nemesis = Nemesis(simulation, group, outcome.faults, stray_disks)
+    if config.work.has_quiet_watchers:
+        await workload.start_quiet_watchers(outcome.faults)
+        nemesis.before_inject = workload.write_around
+    if config.work.limits_consumers:
+        await workload.limit_consumers()
     await asyncio.sleep(config.calm)
     await nemesis.run()
     outcome.injected = nemesis.injected
@@ -416,8 +426,7 @@ async def _run_workload_with_faults(
     outcome.violations += service.violations.values()
     await _check_servers_respond(simulation, config, outcome)
     await _wait_for_convergence(simulation, group, config, outcome)
-    if outcome.log:
-        await workload.wait_for_watchers(outcome.log[-1].revision, 60)
+    await workload.wait_for_watchers(outcome.log, _WATCH_SECONDS)
 
 
 def _choose_faults(rng: Random, config: FaultRunConfig, seed: int) -> Sequence[Fault]:

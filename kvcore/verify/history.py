@@ -192,8 +192,8 @@ class _HistoryChecker:
                 )
             elif logged is not None and logged != entry:
                 yield HistoryViolation("dirty", f"{watcher} got {entry}, which is {logged}")
-        for entry in self.log:
-            if entry.revision > watch.after and entry.revision not in seen:
+        for entry in watch.select(self.log):
+            if entry.revision not in seen:
                 yield HistoryViolation("watch", f"{watcher} never got {entry}")
 
 

@@ -29,7 +29,7 @@ def run_workload_with_crashes(seed):
             await asyncio.sleep(1)
             await workload.stop()
             log = await workload.log()
-            await workload.wait_for_watchers(log[-1].revision, 30)
+            await workload.wait_for_watchers(log, 30)
             return log
 
         log = simulation.run(main())

@@ -58,7 +58,7 @@ request. `read_faults` parses the printed form:
 import asyncio
 import math
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Literal, TypeAlias, cast, get_args
@@ -360,6 +360,7 @@ class Nemesis:
         self._moving_stores = asyncio.Lock()  # a disk can only be in one place
         self._stalling = asyncio.Lock()
         self.on_inject: Callable[[str, str], None] = lambda _fault, _server: None
+        self.before_inject: Callable[[Fault], Awaitable[None]] | None = None
         self._app_targets = {
             fault: _choose_process(fault, processes) for fault in faults if fault.name in APP_FAULTS
         }
@@ -422,6 +423,8 @@ class Nemesis:
         return rng.choice(sorted(name for name in groups if name != META) or [META])
 
     async def _inject_now(self, fault: Fault) -> None:
+        if self.before_inject is not None:
+            await self.before_inject(fault)
         rng = Random(fault.seed)
         group = self.group or self._choose_group(rng)
         while not (target := self._choose_target(fault, group, rng)):  # noqa: ASYNC110 - virtual time

@@ -8,6 +8,7 @@ In a workload, every write, including a delete or purge, carries a unique value,
 identifies the operation that wrote it. `kvcore.verify.history` checks such a history.
 """
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal, TypeAlias
 
 from msgspec import Struct
@@ -80,6 +81,11 @@ class Watch(Struct):
     after: int
     seen: list[BucketEntry]
     end_marker_count: int = 1  # how many "end of initial values" markers it received
+    key: str = ">"  # one key, or all
+
+    def select(self, log: Sequence[BucketEntry]) -> list[BucketEntry]:
+        """Return the entries of a bucket's log that the watcher should receive."""
+        return [e for e in log if e.revision > self.after and self.key in (">", e.key)]
 
 
 class History:

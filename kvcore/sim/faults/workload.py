@@ -4,6 +4,9 @@ Each client is a nats-py client with its own connection. It runs operations sequ
 shared keys: put, create, update (with the last revision it saw), delete, purge and get. It
 continues after errors. Other clients watch the bucket.
 
+A later write repairs a watch that has missed one, so a *quiet* watcher follows a single key whose
+last write coincides with a fault.
+
 An operation is `refused` if the server rejected it or there were no responders. Any other error
 makes its outcome `unknown`: nats-py may even send the buffered request later.
 
@@ -11,7 +14,7 @@ Deletes and purges are published as raw messages with a value, so that each tomb
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Any
@@ -22,6 +25,7 @@ from nats.aio.client import Client
 from nats.js.kv import KeyValue
 
 from kvcore.limits import Nanos
+from kvcore.sim.faults.nemesis import Fault
 from kvcore.sim.faults.operations import BucketEntry, History, OperationKind, Watch
 from kvcore.structs import FrozenStruct
 
@@ -34,6 +38,8 @@ _WEIGHTS: dict[OperationKind, int] = {
     "get": 6,
 }
 _RETRY_SECONDS = 0.05
+_PUT_SECONDS = 0.003  # about the time from a put to its delivery
+_FAILOVER_SECONDS = 0.5
 _REJECTION_ERRORS = (nats.js.errors.APIError, nats.js.errors.NoStreamResponseError)
 _HEADERS = {
     "delete": {"KV-Operation": "DEL"},
@@ -53,6 +59,8 @@ class WorkloadConfig(FrozenStruct):
     history_limit: int = 64  # revisions per key
     direct: bool = True  # whether a get is a direct get
     has_ids: bool = False  # puts carry a message ID and are retried until acknowledged
+    has_quiet_watchers: bool = False  # two for each fault
+    limits_consumers: bool = False  # `max_consumers` is the number of watchers
 
 
 class Workload:
@@ -74,6 +82,7 @@ class Workload:
         self._tasks: list[asyncio.Task[None]] = []
         self._watch_tasks: list[asyncio.Task[None]] = []
         self._watchers: list[tuple[Client, KeyValue.KeyWatcher, Watch]] = []
+        self._quiet_writes: dict[Fault, list[tuple[_Worker, str]]] = {}  # each writer and its key
 
     async def create(self, **config: Any) -> None:
         """Create the bucket, passing `config` to nats-py's `create_key_value`."""
@@ -93,24 +102,48 @@ class Workload:
         for number in range(settings.watchers):
             await self._start_watcher(f"w{number + 1}", has_history=self._rng.random() < 0.5)
         for number in range(settings.clients):
-            name = f"c{number + 1}"
-            client = await self._connect_client(name)
-            bucket = self._bucket(client)
-            worker = _Worker(self, name, client, bucket, Random(self._rng.getrandbits(64)))
+            worker = await self._create_worker(f"c{number + 1}")
             self._tasks.append(asyncio.create_task(worker.run()))
+
+    async def start_quiet_watchers(self, faults: Sequence[Fault]) -> None:
+        """Watch two new keys for each fault, which `write_around` writes."""
+        for number, fault in enumerate(dict.fromkeys(faults)):
+            self._quiet_writes[fault] = []
+            for key in (f"before{number}", f"during{number}"):
+                writer = await self._create_worker(f"c-{key}")
+                if self._rng.random() < 0.5:
+                    await writer.run_operation("put", key, f"initial {key}".encode())
+                await self._start_watcher(f"w-{key}", key, has_history=False)
+                self._quiet_writes[fault].append((writer, key))
+
+    async def write_around(self, fault: Fault) -> None:
+        """Write one quiet key now and one during a fault, and return when that should start."""
+        rng = Random(f"{fault.seed}/quiet")
+        delays = (0, rng.uniform(0, fault.duration + _FAILOVER_SECONDS))
+        for (writer, key), delay in zip(self._quiet_writes.pop(fault, ()), delays, strict=False):
+            self._tasks.append(asyncio.create_task(writer.put_once(key, delay)))
+        await asyncio.sleep(rng.uniform(0, _PUT_SECONDS))
+
+    async def limit_consumers(self) -> None:
+        """Limit the bucket's consumers to those of the current watchers."""
+        client = await self._connect(name="maker")
+        jetstream = client.jetstream(timeout=5)
+        config = (await jetstream.stream_info(f"KV_{self.settings.bucket}")).config
+        await jetstream.update_stream(config, max_consumers=len(self._watchers))
+        await client.close()
 
     async def stop(self) -> None:
         """Stop the clients after their current operation. Watchers keep running."""
         self.is_stopping = True
         await asyncio.gather(*self._tasks)
 
-    async def wait_for_watchers(self, last: int, max_seconds: float) -> None:
-        """Wait up to `max_seconds` for every watcher to receive revision `last`."""
+    async def wait_for_watchers(self, log: Sequence[BucketEntry], max_seconds: float) -> None:
+        """Wait up to `max_seconds` for every watcher to receive its last entry of the log."""
         deadline = self.now() + round(max_seconds * 1e9)
-        while self.now() < deadline and any(  # noqa: ASYNC110 - polls in virtual time
-            not watch.seen or watch.seen[-1].revision < last for _, _, watch in self._watchers
-        ):
-            await asyncio.sleep(0.1)
+        for watch in self.history.watches:
+            last = watch.select(log)[-1:]
+            while last and watch.seen[-1:] != last and self.now() < deadline:  # noqa: ASYNC110
+                await asyncio.sleep(0.1)  # polls in virtual time
 
     async def log(self) -> list[BucketEntry]:
         """Read the bucket's full history with a new client."""
@@ -125,11 +158,11 @@ class Workload:
 
     # Watchers.
 
-    async def _start_watcher(self, name: str, *, has_history: bool) -> None:
+    async def _start_watcher(self, name: str, key: str = ">", *, has_history: bool) -> None:
         client = await self._connect_client(name)
         bucket = await client.jetstream(timeout=5).key_value(self.settings.bucket)
-        watcher = await bucket.watchall(include_history=has_history)
-        watch = Watch(name, 0, [])
+        watcher = await bucket.watch(key, include_history=has_history)
+        watch = Watch(name, 0, [], key=key)
         self.history.watches.append(watch)
         self._watchers.append((client, watcher, watch))
         while (entry := await watcher.updates(timeout=5)) is not None:
@@ -137,6 +170,10 @@ class Workload:
         if not has_history and watch.seen:
             watch.after = watch.seen[-1].revision
         self._watch_tasks.append(asyncio.create_task(_record_watch(watcher, watch)))
+
+    async def _create_worker(self, name: str) -> "_Worker":
+        client = await self._connect_client(name)
+        return _Worker(self, name, client, self._bucket(client), Random(self._rng.getrandbits(64)))
 
     def _bucket(self, client: Client) -> KeyValue:
         """Return a bucket handle like nats-py's `key_value`, but without a server request."""
@@ -175,11 +212,21 @@ class _Worker:
             if kind == "update" and key not in self._last_revisions:
                 kind = "get"
             value = None if kind == "get" else f"{self._name}.{count}".encode()
-            await self._run_operation(kind, key, value)
+            await self.run_operation(kind, key, value)
+        await self._close()
+
+    async def put_once(self, key: str, delay: float) -> None:
+        """Put a value after `delay` seconds, and disconnect."""
+        await asyncio.sleep(delay)
+        await self.run_operation("put", key, self._name.encode())
+        await self._close()
+
+    async def _close(self) -> None:
         with suppress(nats.errors.Error, OSError):  # the connection may be breaking
             await self._client.close()
 
-    async def _run_operation(self, kind: OperationKind, key: str, value: bytes | None) -> None:
+    async def run_operation(self, kind: OperationKind, key: str, value: bytes | None) -> None:
+        """Run one operation and record it in the history."""
         history, now = self._workload.history, self._workload.now
         expected = self._last_revisions.get(key, 0) if kind == "update" else 0
         number = history.begin(self._name, kind, key, value, expected, now())
