@@ -71,6 +71,7 @@ AUDITS_WAITING_COUNT = 1024  # unanswered requests that the audit keeps
 BATCH_GET_COUNT = 1024
 DEFAULT_CONSUMERS_COUNT = 1000  # per stream without `max_consumers`, as in nats-server
 CONSUMER_INACTIVE_NS: Nanos = 5 * SECOND_NS
+REPLACED_CONSUMER_NS: Nanos = 30 * SECOND_NS  # inactivity limit once a watch was told to restart
 ACK_WAIT_NS: Nanos = 30 * SECOND_NS
 CONSUMER_TIMER_MIN_NS: Nanos = MILLISECOND_NS  # shorter ack waits and heartbeats would spin
 ACK_PENDING_COUNT = 1000  # unacknowledged deliveries of a consumer, by default

@@ -395,6 +395,8 @@ class Node:
         if self.membership is not None:
             self.membership.on_peer_gone(peer)
         self.mirrors.on_peer_gone(peer)
+        for replica in self.replicas.list_leading():
+            replica.consumers.on_route_lost()
 
     def on_frame(self, peer: str, frame: RaftFrame | ControlFrame) -> None:
         """Dispatch a Raft or control frame from a peer. A `CodecError` closes the link."""
@@ -429,10 +431,12 @@ class Node:
             if replica.consumers.release():
                 replica.group.wake()
 
-    def _on_interest(self, subject: str) -> None:
-        """Wake consumers after client interest in a subject has changed."""
+    def _on_interest(self, subject: str, *, is_added: bool) -> None:
+        """Wake consumers after a client has subscribed to a subject, or unsubscribed."""
         for replica in self.replicas:
             if len(replica.consumers) and replica.consumers.wake(subject):
+                if is_added:
+                    replica.consumers.on_subscribed(subject)
                 replica.group.wake()
 
     # -- inspection -------------------------------------------------------------------------

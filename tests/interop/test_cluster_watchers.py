@@ -1,7 +1,7 @@
 """Watchers in three clients receive every update exactly once across a failover.
 
-The fault hits either the bucket's leader or the server that the watcher is connected to. Recovery
-time is measured in the simulator tests, in virtual time.
+The CLI stands for the Go client. The fault hits the bucket's leader or the server that the watcher
+is connected to. Recovery time is measured in the simulator tests, in virtual time.
 """
 
 import asyncio
@@ -101,18 +101,19 @@ async def _ignore_error(_: Exception) -> None:
     """Ignore connection errors, which the test causes on purpose."""
 
 
-def by_cli(servers: ConfiguredCluster, at: str, bucket: str) -> Watcher:
+def by_cli(servers: ConfiguredCluster, at: str, bucket: str, *flags: str) -> Watcher:
     words = [program("nats"), "--server", servers.url(at), "--no-context", "kv", "watch", bucket]
-    return SubprocessWatcher(words, r"\bk\d+\b")
+    return SubprocessWatcher([*words, *flags], r"\bk\d+\b")
 
 
 def by_nats_py(servers: ConfiguredCluster, at: str, bucket: str) -> Watcher:
     return NatsPyWatcher(servers.url(at), bucket)
 
 
-def by_nats_js(servers: ConfiguredCluster, at: str, bucket: str) -> Watcher:
+def by_nats_js(servers: ConfiguredCluster, at: str, bucket: str, *flags: str) -> Watcher:
     require("node")
-    return SubprocessWatcher([*build_node("follow.mjs"), servers.url(at), bucket], r"^k\d+$")
+    words = [*build_node("follow.mjs"), servers.url(at), bucket, *flags]
+    return SubprocessWatcher(words, r"^k\d+$")
 
 
 CLIENTS = {"cli": by_cli, "nats-py": by_nats_py, "nats.js": by_nats_js}
@@ -121,6 +122,26 @@ CLIENTS = {"cli": by_cli, "nats-py": by_nats_py, "nats.js": by_nats_js}
 def leader_of(servers: ConfiguredCluster, stream: str, at: str) -> str:
     info = servers.ask(at, f"STREAM.INFO.{stream}", within=2.0) or {}
     return str(info.get("cluster", {}).get("leader", ""))
+
+
+def run_until_success(servers: ConfiguredCluster, *words: str, at: str = "") -> None:
+    eventually(lambda: not servers.cli(*words, at=at, check=False).returncode)
+
+
+def create_bucket(servers: ConfiguredCluster, bucket: str) -> list[str]:
+    """Create a bucket with three replicas, and return its servers, the leader first."""
+    servers.settled()
+    run_until_success(servers, "kv", "add", bucket, "--replicas", "3")
+    leader = eventually(lambda: leader_of(servers, f"KV_{bucket}", "n1"))
+    return sorted(servers.names, key=lambda name: name != leader)
+
+
+def wait_for_subscriber(servers: ConfiguredCluster, bucket: str, at: str) -> None:
+    def is_bound() -> bool:
+        reply = servers.ask(at, f"CONSUMER.LIST.KV_{bucket}", within=2.0) or {}
+        return any(consumer.get("push_bound") for consumer in reply.get("consumers", ()))
+
+    eventually(is_bound, what="the watch's subscription")
 
 
 FAULTS = ("step-down", "leader's SIGKILL", "own server's SIGKILL")
@@ -136,12 +157,8 @@ DEFAULT_PAIRS = tuple(zip(FAULTS, CLIENTS, strict=True))  # the other pairs run 
 )
 def test_watcher_receives_every_update_once_across_failover(servers, how, client):
     bucket = f"w_{how[0]}_{client.replace('.', '_')}"
-    servers.settled()
-    create = ("kv", "add", bucket, "--replicas", "3")
-    eventually(lambda: not servers.cli(*create, check=False).returncode)
     stream = f"KV_{bucket}"
-    leader = eventually(lambda: leader_of(servers, stream, "n1"))
-    at, third = (name for name in servers.names if name != leader)
+    leader, at, third = create_bucket(servers, bucket)
     killed = {"step-down": "", "leader's SIGKILL": leader}.get(how, at)
     watcher = CLIENTS[client](servers, at, bucket)
     acked: list[str] = []
@@ -175,3 +192,40 @@ def test_watcher_receives_every_update_once_across_failover(servers, how, client
         watcher.end()
         if killed:
             servers.start(killed)
+
+
+@pytest.mark.parametrize("has_failover", [False, True])
+@pytest.mark.parametrize("client", CLIENTS)
+def test_watcher_receives_a_last_write_whose_delivery_was_lost(servers, client, has_failover):
+    bucket = f"lost_{has_failover}_{client.replace('.', '_')}"
+    leader, at, third = create_bucket(servers, bucket)
+    watcher = CLIENTS[client](servers, at, bucket)
+    try:
+        wait_for_subscriber(servers, bucket, third)
+        servers.pause(at)  # it will be killed with the delivery unread
+        run_until_success(servers, "kv", "put", bucket, "k1", "v", at=third)
+        if has_failover:
+            servers.ask(third, f"STREAM.LEADER.STEPDOWN.KV_{bucket}")
+            eventually(lambda: leader_of(servers, f"KV_{bucket}", leader))
+        servers.kill(at)
+        servers.start(at)
+        eventually(lambda: "k1" in watcher.keys, what="the last write")
+    finally:
+        watcher.end()
+
+
+@pytest.mark.parametrize("client", ["cli", "nats.js"])  # nats-py's `watch` has no such option
+def test_step_down_replays_nothing_to_an_idle_updates_only_watcher(servers, client):
+    bucket = f"updates_{client.replace('.', '_')}"
+    leader, at, third = create_bucket(servers, bucket)
+    run_until_success(servers, "kv", "put", bucket, "k0", "old")
+    watcher = CLIENTS[client](servers, at, bucket, "--updates")
+    try:
+        wait_for_subscriber(servers, bucket, third)
+        run_until_success(servers, "stream", "cluster", "step-down", f"KV_{bucket}")
+        eventually(lambda: leader_of(servers, f"KV_{bucket}", third) not in ("", leader))
+        run_until_success(servers, "kv", "put", bucket, "k1", "new")
+        eventually(lambda: "k1" in watcher.keys, what="the update")
+        assert "k0" not in watcher.keys
+    finally:
+        watcher.end()

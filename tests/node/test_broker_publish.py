@@ -428,7 +428,12 @@ def test_batch_strips_headers_for_client_without_header_support() -> None:
 
 def test_interest_callback_runs_after_change() -> None:
     changes: list[tuple[str, bool]] = []
-    harness = BrokerHarness(on_interest=lambda s: changes.append((s, harness.broker.has_client(s))))
+
+    def record(subject: str, *, is_added: bool) -> None:
+        assert harness.broker.has_client(subject) == is_added
+        changes.append((subject, is_added))
+
+    harness = BrokerHarness(on_interest=record)
     harness.connect(1)
     harness.send_raw(1, b"SUB a 1\r\nSUB a 1\r\nSUB b.> 2\r\nSUB c..d 9\r\nUNSUB 1\r\nUNSUB 1\r\n")
     harness.send_raw(1, b"SUB c 3\r\nUNSUB 3 1\r\nPUB c 0\r\n\r\n")
@@ -439,7 +444,7 @@ def test_interest_callback_runs_after_change() -> None:
 
 def test_interest_callback_may_deliver_immediately() -> None:
     harness = BrokerHarness(
-        on_interest=lambda s: harness.broker.deliver([(s, "x", "", None, b"1")])
+        on_interest=lambda s, **_: harness.broker.deliver([(s, "x", "", None, b"1")])
     )
     harness.connect(1, b'CONNECT {"pedantic":false}\r\n')
     assert harness.send_raw(1, b"SUB a 1\r\n") == b"+OK\r\nMSG x 1 1\r\n1\r\n"

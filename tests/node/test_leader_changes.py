@@ -70,6 +70,7 @@ def test_stale_leader_cannot_commit_publishes():
 # Watches.
 
 HEARTBEAT = 5_000_000_000
+GAP = b".1.1.4294967297."  # the first delivery of message 1, with an unexpected consumer sequence
 
 
 def watch(servers, conn, deliver="_W.1"):
@@ -91,7 +92,7 @@ def watch(servers, conn, deliver="_W.1"):
 
 
 @pytest.mark.parametrize("how", ["step-down", "crash"])
-def test_leader_change_sends_watcher_reset_heartbeat(servers, how):
+def test_new_leader_repeats_a_watchers_newest_message_with_a_gap(servers, how):
     leader = servers.leader("b")
     home = servers.follower("b")
     conn = servers.client(home)
@@ -104,23 +105,22 @@ def test_leader_change_sends_watcher_reset_heartbeat(servers, how):
     else:
         fail_over(servers)
     servers.wait(0.2)
-    output = servers.take_output(conn)
-    assert b"100 Idle Heartbeat" in output
-    assert b"Nats-Last-Consumer: 4294967296" in output
+    assert GAP in servers.take_output(conn)
     assert b'"error"' not in watch(servers, conn, "_W.2")
 
 
-def test_reset_heartbeat_waits_for_reachable_leader(servers):
+def test_watcher_is_not_told_to_restart_until_it_reaches_a_leader(servers):
     leader = servers.leader("b")
     conn = servers.client(leader)
     watch(servers, conn)
+    assert servers.put(servers.client(leader), "b", "k", b"v")
     servers.take_output(conn)
     servers.isolate(leader)
     servers.until(lambda: not servers.host(leader, "b").is_leading)
     servers.wait(2)
-    assert b"Idle Heartbeat" not in servers.take_output(conn)
+    assert b"$JS.ACK" not in servers.take_output(conn)
     servers.join(leader)
-    servers.until(lambda: b"Nats-Last-Consumer: 4294967296" in servers.out.get(conn, b""))
+    servers.until(lambda: GAP in servers.out.get(conn, b""))
     assert b'"error"' not in watch(servers, conn, "_W.2")
 
 

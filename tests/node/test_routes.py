@@ -403,7 +403,7 @@ def test_consumer_deliveries_reach_remote_client():
     servers = RouteHarness("a", "b", "c")
     broker, watcher = servers.nodes["a"].broker, servers.client("c")
     changes = []
-    broker.router.remote._on_interest = changes.append
+    broker.router.remote._on_interest = lambda subject, **_: changes.append(subject)
     assert not broker.has_client("_I.w")
     servers.send_raw(watcher, b"SUB _I.w 5\r\n")
     assert changes == ["_I.w"]

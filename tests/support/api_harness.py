@@ -151,6 +151,7 @@ class ApiHarness:
         self.subscribed[subject] = None
         for consumers in self.hosted.values():
             consumers.wake(subject)
+            consumers.on_subscribed(subject)
 
     def unsubscribe(self, subject: str = INBOX) -> None:
         del self.subscribed[subject]

@@ -22,7 +22,7 @@ class BrokerHarness:
     def __init__(
         self,
         seed: int = 1,
-        on_interest: Callable[[str], None] = lambda _subject: None,
+        on_interest: Callable[..., None] = lambda _subject, **_: None,
         **settings: object,
     ) -> None:
         self.records: list[Trace] = []

@@ -11,7 +11,7 @@ Rate limits, replay at the original speed and priority groups are rejected with 
 """
 
 from collections.abc import Mapping
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,6 +19,7 @@ from kvcore import limits
 from kvcore.jetstream.documents import read_object, write
 from kvcore.jetstream.go_format import rfc3339
 from kvcore.jetstream.stream.config import API_LEVEL, StreamConfig
+from kvcore.jetstream.stream.records import decode_stamped, encode_stamped
 from kvcore.jetstream.validation import (
     Int64,
     NonNegativeInt64,
@@ -80,6 +81,11 @@ class ConsumerConfig(StrictStruct):
     def acks(self) -> bool:
         """Whether clients must acknowledge deliveries."""
         return self.ack_policy != "none"
+
+    @property
+    def is_ordered(self) -> bool:
+        """Whether these are the settings with which clients create an ordered push consumer."""
+        return self.flow_control and self.max_deliver == 1 and not self.deliver_group
 
     @property
     def sample_percent(self) -> int:
@@ -178,6 +184,33 @@ def validate_consumer(document: Mapping[str, object]) -> RequestedConsumer:
 def decode(stored: bytes) -> ConsumerConfig:
     """Decode a configuration that `ConsumerConfig.encode` wrote."""
     return validate_consumer(read_object(stored)).normalize()
+
+
+class ConsumerRecord(NamedTuple):
+    """A consumer's replicated configuration and creation time.
+
+    `start_seq` is the first sequence of a consumer with the deliver policy `new`, and 0 for others.
+    It is stored as `opt_start_seq`, which that policy doesn't use, so older releases can read it.
+    """
+
+    config: ConsumerConfig
+    created: Nanos
+    start_seq: int
+
+    def encode(self) -> bytes:
+        """Serialize the record for storage."""
+        config = replace(self.config, opt_start_seq=self.start_seq or self.config.opt_start_seq)
+        return encode_stamped(self.created, config.encode())
+
+
+def decode_record(stored: bytes) -> ConsumerRecord:
+    """Decode a record that `ConsumerRecord.encode` wrote."""
+    created, encoded = decode_stamped(stored)
+    config = decode(encoded)
+    if config.deliver_policy != "new":
+        return ConsumerRecord(config, created, 0)
+    start_seq = config.opt_start_seq or 1  # release 0.2.0 didn't store it
+    return ConsumerRecord(replace(config, opt_start_seq=0), created, start_seq)
 
 
 def parse_percent(text: str) -> int | None:

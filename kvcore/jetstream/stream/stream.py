@@ -15,7 +15,7 @@ the index, the counts, the message IDs and the expiry times.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple, TypeAlias, assert_never
+from typing import TypeAlias, assert_never
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -49,7 +49,7 @@ from kvcore.jetstream.stream import (
     retention,
 )
 from kvcore.jetstream.stream.config import StreamConfig, decode_config_with_index
-from kvcore.jetstream.stream.consumer_config import ConsumerConfig
+from kvcore.jetstream.stream.consumer_config import ConsumerRecord
 from kvcore.jetstream.stream.consumer_state import ConsumerState
 from kvcore.jetstream.stream.dedup import RecentIds
 from kvcore.jetstream.stream.expiry import Expiry
@@ -89,13 +89,6 @@ ConsumerFilters: TypeAlias = tuple[Matcher, Sequence[tuple[str, Matcher]]]
 
 def _match_nothing(_subject: str) -> bool:
     return False
-
-
-class ConsumerRecord(NamedTuple):
-    """A consumer's replicated configuration and creation time."""
-
-    config: ConsumerConfig
-    created: Nanos
 
 
 class StorageBudget(Struct):
@@ -207,10 +200,7 @@ class Stream:
         self._recent_ids.restore()
         self.positions.restore()
         for key, record in self._records.scan(*keys.consumers(self.gid)):
-            created, consumer = decode_stamped(record)
-            self.consumers[keys.suffix(key).decode()] = ConsumerRecord(
-                consumer_config.decode(consumer), created
-            )
+            self.consumers[keys.suffix(key).decode()] = consumer_config.decode_record(record)
         policies = {name: entry.config.ack_policy for name, entry in self.consumers.items()}
         self.consumer_states = consumer_state.restore(self._records, self.gid, policies)
 
@@ -458,14 +448,15 @@ class Stream:
         )  # fmt: skip
         if isinstance(admitted, ApiError):
             return self._build_outcome(command, CommandRejected(admitted))
-        created = existing.created if existing else self._date
+        start_seq = self.last_seq + 1 if admitted.deliver_policy == "new" else 0
+        record = existing or ConsumerRecord(admitted, self._date, start_seq)
         is_tracked = command.tracks_progress or consumer_state.is_tracked(admitted, self.config)
         if existing is None and is_tracked:
             state = self.consumer_states[command.name] = consumer_state.build_initial_state(
                 self.messages, admitted, self.config.max_msgs_per_subject
             )
             consumer_state.save(self._records, self.gid, command.name, state)
-        self._save_consumer(command.name, ConsumerRecord(admitted, created))
+        self._save_consumer(command.name, record._replace(config=admitted))
         created_now = ConsumerCreated(command.name, existing is not None, self.last_seq)
         outcome = self._build_outcome(command, created_now)
         if existing and self.config.retention == "interest":
@@ -475,8 +466,7 @@ class Stream:
     def _save_consumer(self, name: str, record: ConsumerRecord) -> None:
         self.consumers[name] = record
         self._consumer_matchers = None
-        encoded = encode_stamped(record.created, record.config.encode())
-        self._records.put(keys.consumer(self.gid, name), encoded)
+        self._records.put(keys.consumer(self.gid, name), record.encode())
 
     def _pause_consumer(self, command: PauseConsumer) -> Outcome:
         record = self.consumers.get(command.name)

@@ -18,7 +18,7 @@ A standalone server doesn't limit subscriptions. In a cluster, a server's client
 because every peer has to track their interest.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from itertools import groupby
 from operator import itemgetter
 from random import Random
@@ -53,7 +53,7 @@ from kvcore.node.routing.clients import (
     new_nonce,
 )
 from kvcore.node.routing.keepalive import Keepalive, KeepaliveAction
-from kvcore.node.routing.remote_interest import PeerSubscription, RemoteInterest
+from kvcore.node.routing.remote_interest import InterestListener, PeerSubscription, RemoteInterest
 from kvcore.node.routing.request_permissions import is_permitted
 from kvcore.node.routing.router import Handler, InternalSubscription, Publication, Router
 from kvcore.trace import Field, Sink, Trace
@@ -85,7 +85,7 @@ class Broker:
         trace: Sink,
         *,
         remote: RemoteInterest | None = None,
-        on_interest: Callable[[str], None] = lambda _subject: None,
+        on_interest: InterestListener = lambda _subject, **_: None,
     ) -> None:
         self._config = config
         self._now = now
@@ -401,7 +401,7 @@ class Broker:
             session.send(replies.err(SUBSCRIPTIONS_EXCEEDED))
         elif (sub := session.subscribe(op)) is not None:
             self.router.add(sub)
-            self._on_interest(sub.subject)
+            self._on_interest(sub.subject, is_added=True)
 
     def _connect(self, client: Client, options: bytes) -> None:
         previous_state = client.session.state
@@ -504,7 +504,7 @@ class Broker:
         for sub in ended:
             self.router.drop(sub)
         for sub in ended:
-            self._on_interest(sub.subject)
+            self._on_interest(sub.subject, is_added=False)
 
     def _send_info(self, client: Client, *, connect_info: bool = False) -> None:
         client_fields: dict[str, object] = {"client_id": client.conn, "client_ip": client.host}

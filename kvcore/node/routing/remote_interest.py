@@ -15,16 +15,27 @@ Internal interest (a stream, the API) is tracked separately from client interest
 messages are only for clients and some lookups concern only servers.
 """
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from itertools import chain, islice
 from random import Random
+from typing import Protocol
 
 from kvcore import limits
 from kvcore.nats.interest import Interest
 from kvcore.nats.replies import Routed
+from kvcore.nats.subject import is_literal
 from kvcore.node.routing import protocol
 from kvcore.node.routing.protocol import FrameError, InterestChange, RoutedMessage
 from kvcore.node.routing.route import InterestKey, Route
+
+_TRANSIENT_QUEUE = "_resubscribed"
+
+
+class InterestListener(Protocol):
+    """Receives changes of the clients' interest."""
+
+    def __call__(self, subject: str, /, *, is_added: bool) -> None:
+        """Handle a subscribe or an unsubscribe."""
 
 
 class PeerSubscription:
@@ -52,7 +63,7 @@ class RemoteInterest:
     `on_interest` is called with the subject whenever the interest of remote clients changes.
     """
 
-    def __init__(self, rng: Random, on_interest: Callable[[str], None]) -> None:
+    def __init__(self, rng: Random, on_interest: InterestListener) -> None:
         self.interest: Interest[PeerSubscription] = Interest()
         self._rng = rng
         self._on_interest = on_interest
@@ -76,6 +87,20 @@ class RemoteInterest:
             del self._local_counts[key]
         if count == is_added:  # the first subscriber was added, or the last was removed
             self._announce(key, is_added=is_added)
+        elif is_added and not (is_server or queue) and is_literal(subject):
+            self._announce_another_subscriber(subject)
+
+    def _announce_another_subscriber(self, subject: str) -> None:
+        """Tell peers of a subscriber that may have reconnected before its old connection closed.
+
+        A watch must then check for lost deliveries (`consumer/ordered.py`). Peers reject a repeated
+        announcement, and withdrawing the interest first could lose messages, so announce a queue
+        group for a moment.
+        """
+        for is_added in (True, False):
+            self.update_local_interest(
+                subject, _TRANSIENT_QUEUE, is_server=False, is_added=is_added
+            )
 
     @property
     def is_full(self) -> bool:
@@ -124,7 +149,7 @@ class RemoteInterest:
         else:
             self.interest.remove(subscriptions.pop(key))
         if not change.is_server:
-            self._on_interest(change.subject)
+            self._on_interest(change.subject, is_added=change.is_added)
 
     def count(self, link: Route) -> int:
         """Return a peer's number of subscriptions, counting each queue group separately."""
@@ -153,7 +178,7 @@ class RemoteInterest:
             is_server, _, subject = key
             self.interest.remove(subscriptions.pop(key))
             if not is_server:
-                self._on_interest(subject)
+                self._on_interest(subject, is_added=False)
         if not subscriptions:
             del self._peer_subscriptions[link]
 

@@ -58,6 +58,7 @@ from kvcore.node.replies import ApiReplies
 from kvcore.node.routing.broker import Broker
 from kvcore.node.routing.router import Handler, InternalSubscription, Publication
 from kvcore.node.routing.routes import Routes
+from kvcore.node.streams.consumer_limit import plan_admission
 from kvcore.node.streams.follower_reads import ApiExecutor, FollowerReads, may_be_stale
 from kvcore.node.tracer import Tracer
 
@@ -131,7 +132,6 @@ class StreamReplica:
         self._consumer_subjects = ConsumerSubjects(weakref.proxy(self), clock, broker)
         self._follower_reads = FollowerReads(group, stream, config, broker, api.direct, requests)
         self._deletions: dict[str, int] = {}  # log index of each pending consumer deletion
-        self._resets: list[Delivery] = []  # sent to watchers once another server leads
         self._pull_rejections: list[Delivery] = []  # sent once the stream has a leader again
         self._expiry_proposed = False
         self._time_synced_members = group.members  # the members when the time was last replicated
@@ -152,7 +152,7 @@ class StreamReplica:
     @property
     def is_waiting(self) -> bool:
         """Whether consumer notifications are waiting for another server to serve the stream."""
-        return bool(self._resets or self._pull_rejections)
+        return bool(self._pull_rejections)
 
     # -- leading ---------------------------------------------------------------------------
 
@@ -168,7 +168,6 @@ class StreamReplica:
         self.consumers = Consumers(self.stream, self._clock)
         self._time_synced_members = self.group.members
         self.sync_wall_clock()
-        self._resets.clear()
         if self.assignment.meta_index < self.stream.meta_index:
             # After a recovery the stream must adopt the lower index, or it would ignore updates.
             self.is_configured = self._has_newer_config(self.assignment)
@@ -238,16 +237,15 @@ class StreamReplica:
     def step_down(self) -> None:
         """Stop serving as leader. Pending requests get no reply from this server.
 
-        Watch positions and pull requests exist only in the leader's memory, so their clients must
-        restart the watch or pull again. They are notified only once a new leader serves the stream;
-        an earlier retry would get "no responders".
+        Pull requests exist only in the leader's memory, so their clients must pull again. They are
+        notified only once a new leader serves the stream; an earlier retry would get "no
+        responders". The new leader notifies the watchers.
         """
         self.is_leading = self.is_configured = False
         self.unsubscribe()
         self._deferred_replies.clear()
         self._deletions.clear()
         self._expiry_proposed = False
-        self._resets = self.consumers.reset_watches()
         self._pull_rejections = self.consumers.hand_over()
         self.consumers = Consumers(self.stream)
 
@@ -313,7 +311,7 @@ class StreamReplica:
         """
         if not self.is_leading:
             return 0
-        if isinstance(command, CreateConsumer) and self._exceeds_default_limit(command):
+        if isinstance(command, CreateConsumer) and not self._admit_consumer(command):
             if command.reply:
                 rejection = self._api.reject("consumer_create", errors.CONSUMERS_FULL)
                 self._replies.send(command.reply, rejection)
@@ -323,19 +321,13 @@ class StreamReplica:
             self._deletions[command.name] = index
         return index
 
-    def _exceeds_default_limit(self, command: CreateConsumer) -> bool:
-        """Return whether a stream without `max_consumers` has too many consumers to add this one.
-
-        Only the leader checks this. A check at apply time would drop consumers when it replays a
-        log of release 0.1.0, which had no default limit.
-        """
-        consumers, proposals = self.stream.consumers, self.group.proposals
-        if self.stream.config.max_consumers > 0 or command.action == "update":
-            return False
-        pending = {proposal.name for proposal in proposals if isinstance(proposal, CreateConsumer)}
-        count = len(consumers) + sum(name not in consumers for name in pending)
-        is_new = command.name not in consumers and command.name not in pending
-        return is_new and count >= limits.DEFAULT_CONSUMERS_COUNT
+    def _admit_consumer(self, command: CreateConsumer) -> bool:
+        """Free a place for a consumer if necessary, and return whether to propose its creation."""
+        proposals, has_interest = self.group.proposals, self._broker.has_client
+        leftovers = plan_admission(command, self.consumers, proposals, has_interest)
+        for name in leftovers or ():
+            self.propose(DeleteConsumer(name, "", 0))
+        return leftovers is not None
 
     def _append(self, command: StreamCommand) -> int:
         try:
@@ -409,8 +401,6 @@ class StreamReplica:
         if self.may_serve:
             self._follower_reads.refresh()
         if self.is_waiting and self._is_served_elsewhere():
-            resets, self._resets = self._resets, []
-            self._broker.deliver(resets)
             self._send_pull_rejections()
 
     def _send_pull_rejections(self) -> None:

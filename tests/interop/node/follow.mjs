@@ -1,13 +1,13 @@
-// Watches a bucket until it is ended: prints "watching", then each key as it comes, one a line.
+// Watch a bucket until the process is killed, and print the key of each update on its own line.
 //
-// Only the first server is named; the others are learnt from the cluster.
+// Usage: follow.mjs URL BUCKET [--updates]. The client discovers the cluster's other servers.
 
-import { Kvm } from "@nats-io/kv";
+import { Kvm, KvWatchInclude } from "@nats-io/kv";
 import { connect } from "@nats-io/transport-node";
 
-const [url, bucket] = process.argv.slice(2);
+const [url, bucket, flag] = process.argv.slice(2);
 const nc = await connect({ servers: url, reconnectTimeWait: 100, maxReconnectAttempts: -1 });
 const kv = await new Kvm(nc).open(bucket);
-const entries = await kv.watch();
+const entries = await kv.watch(flag === "--updates" ? { include: KvWatchInclude.UpdatesOnly } : {});
 console.log("watching");
 for await (const entry of entries) console.log(entry.key);
