@@ -6,22 +6,28 @@ docs/fault-model.md lists.
 
 A replica may catch up live, from its own log after a restart, from the leader's full log as a new
 member, or from a snapshot when logs are short.
+
+After the faults, a bucket is scaled and moved under steady writes, with unequal links and disks.
+Each change must finish, and every replica must become current, while the writes continue.
 """
 
 from itertools import permutations
+from math import inf
 from random import Random
 
 import pytest
 
 from kvcore import limits
-from kvcore.limits import SECOND_NS
+from kvcore.limits import MILLISECOND_NS, SECOND_NS
 from kvcore.node.consensus import log_store
+from kvcore.node.io import PeerData, Synced
 from kvcore.storage import keys
 from tests.support.cluster_harness import ClusterHarness
 from tests.support.node_harness import bucket_config
 from tests.support.seeds import fault_run_seeds
 
 STEPS = 60
+DELAYS_NS = (20 * MILLISECOND_NS, 50 * MILLISECOND_NS)  # longer than the 10 ms between two writes
 BUCKETS = ("limited", "busy", "idle")  # only the first has limits that discard messages
 TRANSFORM = {"src": "$KV.limited.*", "dest": "$KV.limited.$1.t"}
 
@@ -31,6 +37,8 @@ class FaultInjectionRun(ClusterHarness):
 
     def __init__(self, seed):
         self.fault_rng = Random(seed)
+        self.link_delays, self.sync_delays = {}, {}  # in nanoseconds, by server
+        self.delayed = []  # (due time, server, event)
         super().__init__(self.fault_rng.choice([3, 5]), seed=seed)
         self.down = []
         self.assignments, self.meta_index = {}, 0  # the latest that any server has applied
@@ -216,7 +224,70 @@ class FaultInjectionRun(ClusterHarness):
         for name in self.names:
             self.join(name)
 
+    # -- steady writes with unequal links and disks
+
+    def iterate(self, name, *events):
+        effects = super().iterate(name, *events)
+        for peer in effects.peers:
+            delay = self.link_delays.get(name, 0) + self.link_delays.get(peer, 0)
+            if delay and (pipe := self.pipes.get((name, peer))):
+                self.delayed.append((self.now + delay, peer, PeerData(name, bytes(pipe))))
+                pipe.clear()
+        if name in self.sync_delays and name in self._tickets:
+            synced = Synced(self._tickets.pop(name))
+            self.delayed.append((self.now + self.sync_delays[name], name, synced))
+        return effects
+
+    def deliver_delayed(self, until):
+        due = [item for item in self.delayed if item[0] <= until]
+        self.delayed = [item for item in self.delayed if item[0] > until]
+        for _, name, event in due:
+            self.iterate(name, event)
+
+    def write_until(self, condition):
+        conn = self.client(self.random_server())
+
+        def write_and_check():
+            self.deliver_delayed(self.now)
+            self.send(conn, "$KV.busy.steady", b"value")
+            return condition()
+
+        self.until(write_and_check)
+        self.leave(conn)
+
+    def change_under_steady_writes(self):
+        if not self.gid("busy"):
+            self.make("busy", replicas=1)
+        for name in self.fault_rng.sample(self.names, len(self.names) // 2):
+            delays = self.fault_rng.choice([self.link_delays, self.sync_delays])
+            delays[name] = self.fault_rng.choice(DELAYS_NS)
+        replicas = len(self.assignments["KV_busy"].peers)
+        replicas = self.fault_rng.choice(sorted({1, 3, len(self.names)} - {replicas}))
+        self.finish_change("STREAM.UPDATE.KV_busy", bucket_config("busy", num_replicas=replicas))
+        if replicas < len(self.names):
+            peer = self.fault_rng.choice(self.assignments["KV_busy"].peers)
+            self.finish_change("STREAM.PEER.REMOVE.KV_busy", {"peer": peer})
+        self.link_delays, self.sync_delays = {}, {}
+        self.deliver_delayed(inf)
+
+    def finish_change(self, verb, body):
+        def get_peers():
+            return sorted(self.assignments["KV_busy"].peers)
+
+        old_peers = get_peers()
+        self.answers(self.meta_leader(), verb, body, seconds=0)
+        self.write_until(lambda: self.voters("busy") == get_peers() != old_peers)
+        self.write_until(lambda: self.are_followers_current("busy"))
+
+    def are_followers_current(self, bucket):
+        leader = self.leader(bucket)
+        info = leader and self.nodes[leader].view.group_info(f"KV_{bucket}")
+        return info and all(follower.is_current for follower in info.followers)
+
     # -- final state
+
+    def wait_until_settled(self):
+        self.until(lambda: self.meta_leader() and all(map(self.is_settled, BUCKETS)), 30)
 
     def is_settled(self, bucket):
         """Return whether the replicas match the latest assigned placement and configuration."""
@@ -250,7 +321,9 @@ def test_buckets_survive_reconfiguration_under_faults(seed, monkeypatch):
         servers.fault_rng.choice(steps)()
     servers.heal()
     servers.wait(2)
-    servers.until(lambda: servers.meta_leader() and all(map(servers.is_settled, BUCKETS)), 30)
+    servers.wait_until_settled()
+    servers.change_under_steady_writes()
+    servers.wait_until_settled()
     for bucket in filter(servers.gid, BUCKETS):
         first, *others = (servers.stored_records(name, bucket) for name in servers.holders(bucket))
         assert all(records == first for records in others)
