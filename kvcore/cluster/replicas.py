@@ -43,7 +43,11 @@ class Connectable(Protocol):
 
 
 class ReplicaStatus(FrozenStruct):
-    """The status of one replica, as reported by the bucket's leader."""
+    """The status of one replica, as reported by the bucket's leader.
+
+    A current replica has acknowledged everything that was committed a moment ago, so it can still
+    have a `lag`.
+    """
 
     server: str
     is_leader: bool = False

@@ -12,6 +12,7 @@ order.
     idle_heartbeat.py   heartbeats of idle groups     rules.py         the five decisions
     member.py           timers and outboxes           state.py         the immutable state
     delays.py           extra time for slow disks and links
+    commit_history.py   when the leader committed its recent entries
 
 `Raft(state, …)` resumes from any `State`.
 """
@@ -268,6 +269,13 @@ class Raft:
     def is_caught_up(self, name: str) -> bool:
         """Return whether a follower still replies and has every committed entry. Leader only."""
         return membership.is_caught_up(self._member, name)
+
+    def keeps_up(self, name: str) -> bool:
+        """Return whether a follower still replies and has everything committed a moment ago.
+
+        Leader only. See `membership.keeps_up`.
+        """
+        return membership.keeps_up(self._member, name)
 
     # Events.
 

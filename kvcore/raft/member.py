@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from kvcore import limits
 from kvcore.limits import Nanos
+from kvcore.raft.commit_history import CommitHistory
 from kvcore.raft.delays import Delays
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.messages import IdleHeartbeat, InstallSnapshot, Message
@@ -59,6 +60,7 @@ class Member:
         "catch_up",
         "chunk",
         "chunk_requests",
+        "commit_history",
         "confirmed_reads",
         "deferred_to",
         "delays",
@@ -116,6 +118,7 @@ class Member:
         self.last_leader_contact = NEVER
         self.last_contact: dict[str, Nanos] = {}
         self.catch_up = CatchUpTarget()
+        self.commit_history = CommitHistory()
         self.transfer_until = NEVER
         self.proposed: list[Entry] = []  # proposals not yet appended to the state's log
         self.pending_reads: list[int] = []  # reads not yet assigned to a ReadIndex round
@@ -263,6 +266,8 @@ class Member:
         state = self.state
         assert state.commit < index <= state.log.last_index, f"commit {state.commit} to {index}"
         self.state = replace(state, commit=index)
+        if state.role is Role.LEADER:
+            self.commit_history.record_advance(self.now, state.commit)
         if state.members_index > state.commit:
             self.persist_members()
 

@@ -14,6 +14,7 @@ If a change is truncated from the log, the previous configuration takes effect a
 
 from msgspec.structs import replace
 
+from kvcore import limits
 from kvcore.raft import reads
 from kvcore.raft.entry import Entry, EntryKind, Members, encode_members
 from kvcore.raft.member import Member
@@ -41,7 +42,7 @@ def propose_change(member: Member, members: Members) -> int:
     if change_count > 1:
         raise MembershipChangeError(f"change one server at a time, not {change_count}")
     for name in members.voters:
-        if name not in state.members.voters and not is_caught_up(member, name):
+        if name not in state.members.voters and not keeps_up(member, name):
             raise MembershipChangeError(f"{name} has to catch up as a learner first")
     index = state.log.last_index + 1
     entry = Entry(index, state.hard.term, EntryKind.MEMBERS, encode_members(members))
@@ -64,13 +65,35 @@ def count_changes(old: Members, new: Members) -> int:
 
 def is_caught_up(member: Member, name: str) -> bool:
     """Return whether a follower has every committed entry and is replicating normally."""
+    return _has_acknowledged(member, name, member.state.commit)
+
+
+def keeps_up(member: Member, name: str) -> bool:
+    """Like `is_caught_up`, but a follower may lack the entries committed in the last moment.
+
+    Under steady writes, a faster majority commits each entry before a slower follower acknowledges
+    it, so that follower is never caught up. The moment is `limits.FOLLOWER_LAG_NS` plus an
+    allowance for the follower's link and disk. Safety doesn't depend on it (thesis §4.2.1).
+    """
+    state = member.state
+    moment = limits.FOLLOWER_LAG_NS + member.delays.exchange_allowance((name,))
+    since = member.now - min(moment, limits.FOLLOWER_LAG_MAX_NS)
+    index = max(
+        member.commit_history.find_commit_at(since, state.commit),
+        state.term_start - 1,  # the entries of earlier terms may have been committed long ago
+        state.members_index,  # a new member needs everything from before it was added
+    )
+    return _has_acknowledged(member, name, min(index, state.commit))
+
+
+def _has_acknowledged(member: Member, name: str, index: int) -> bool:
     assert member.state.role is Role.LEADER, "only a leader tracks follower progress"
     progress = member.progress_of(name)
     return (
         progress is not None
         and progress.mode is Mode.REPLICATE
         and member.is_responsive(name)  # in an idle group, a dead follower never falls behind
-        and progress.quorum_match >= member.state.commit
+        and progress.quorum_match >= index
     )
 
 

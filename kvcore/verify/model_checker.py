@@ -30,6 +30,7 @@ a `ModelHistory` of leaders and commits. A compacted log is treated as if it sti
 prefix. `invariants.py` checks the same properties in a running simulation.
 
 Clocks, leases and leadership transfer are not modeled; `tests/raft/` has randomized tests for them.
+Without a clock, a leader promotes only a learner that has every committed entry.
 """
 
 from collections import deque

@@ -10,10 +10,18 @@ from tests.support.cluster_harness import ClusterHarness
 from tests.support.node_harness import bucket_config
 
 
+def always(_name: str) -> bool:
+    return True
+
+
+def never(_name: str) -> bool:
+    return False
+
+
 def plan_steps(start: tuple[str, ...], wanted: tuple[str, ...], own: str) -> list[Members | str]:
     """Return all steps to reach `wanted`, assuming instant catch-up and leadership transfer."""
     members, steps = Members(start), []
-    while (step := next_step(members, wanted, own, lambda _name: True)) is not None:
+    while (step := next_step(members, wanted, own, always, can_lead=always)) is not None:
         match step:
             case ChangeMembers(after):
                 members = after
@@ -33,7 +41,7 @@ def test_new_member_starts_as_learner():
 
 def test_learner_waits_until_it_has_caught_up():
     members = Members(("a",), ("b",))
-    assert next_step(members, ("a", "b"), "a", lambda _name: False) is None
+    assert next_step(members, ("a", "b"), "a", never, can_lead=never) is None
 
 
 def test_new_voters_are_added_before_old_ones_are_removed():
@@ -47,17 +55,26 @@ def test_leader_transfers_leadership_before_removal():
     assert plan_steps(("a",), ("b",), "a")[-2:] == ["b", Members(("b",))]
 
 
+def test_only_the_successor_needs_every_committed_entry():
+    members, wanted = Members(("a", "b", "c")), ("b", "c")
+    assert next_step(members, wanted, "a", always, can_lead=never) is None
+    assert next_step(members, wanted, "a", always, can_lead="c".__eq__) == TransferLeadership("c")
+    assert next_step(members, wanted, "b", always, can_lead=never) == ChangeMembers(Members(wanted))
+
+
 def test_unwanted_learner_is_removed():
     members = Members(("a",), ("b", "c"))
-    assert next_step(members, ("a", "c"), "a", lambda _name: True) == ChangeMembers(
+    assert next_step(members, ("a", "c"), "a", always, can_lead=always) == ChangeMembers(
         Members(("a",), ("c",))
     )
 
 
 def test_permanent_learners_do_not_block_voter_removal():
     members, after = Members(("a", "b", "c"), ("d",)), Members(("a", "b"), ("d",))
-    assert next_step(members, ("a", "b"), "a", lambda _name: True, ("d",)) == ChangeMembers(after)
-    assert next_step(after, ("a", "b"), "a", lambda _name: True, ("d",)) is None
+    assert next_step(members, ("a", "b"), "a", always, ("d",), can_lead=always) == ChangeMembers(
+        after
+    )
+    assert next_step(after, ("a", "b"), "a", always, ("d",), can_lead=always) is None
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 5])
@@ -88,3 +105,20 @@ def test_late_leave_reply_does_not_affect_a_recreated_bucket():
     servers.create("b")
     servers.nodes[leaving].membership.on_leave_reply(gid)
     assert servers.holders("b") == ["a", "b", "c"]
+
+
+def test_only_the_meta_group_needs_the_latest_entry_to_be_current():
+    servers = ClusterHarness(3)
+    servers.create("b")
+    meta_leader, leader = servers.meta_leader(), servers.leader("b")
+    late = next(name for name in servers.names if name not in (meta_leader, leader))
+    servers.wait(0.1)
+    servers.pause(late)
+    servers.put(servers.client(leader), "b", "k", b"v")
+    servers.create("other", replicas=1)
+    bucket = servers.nodes[leader].view.group_info("KV_b")
+    meta = servers.nodes[meta_leader].view.meta_info()
+    for info, is_current in ((bucket, True), (meta, False)):
+        follower = next(each for each in info.followers if each.name == late)
+        assert (follower.is_current, follower.is_silent) == (is_current, False)
+        assert follower.lag > 0

@@ -24,6 +24,8 @@ class Follower(FrozenStruct):
     """A follower's replication status, as seen by its leader.
 
     Attributes:
+        is_current: Whether it votes, replies and has everything committed a moment ago. In the
+            meta group, it needs every committed entry.
         active: Nanoseconds since its last message, or 0 if there was none.
         lag: The number of log entries that it has not acknowledged.
         copied: Its catch-up progress, in percent.

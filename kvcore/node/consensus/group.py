@@ -396,9 +396,13 @@ class Group(Generic[C, O]):
             self._target_voters, self._target_set_at = voters, self._context.clock.now
 
     def is_ready_for_change(self, name: str) -> bool:
-        """Return whether a follower is caught up and has replied since `set_target_voters`."""
+        """Return whether a follower keeps up and has replied since `set_target_voters`."""
         has_replied = (self._raft.last_contact(name) or 0) > self._target_set_at
-        return has_replied and self._raft.is_caught_up(name)
+        return has_replied and self._raft.keeps_up(name)
+
+    def is_ready_to_lead(self, name: str) -> bool:
+        """Return whether a follower is ready for a change and has every committed entry."""
+        return self.is_ready_for_change(name) and self._raft.is_caught_up(name)
 
     def change_members(self, members: Members) -> None:
         """Propose a new membership for the group.

@@ -6,14 +6,17 @@ applies:
 
     a learner is not assigned          → remove it
     an assigned server is not a member → add it as a learner
-    an assigned learner has caught up  → promote it to voter
+    an assigned learner keeps up       → promote it to voter
     all assigned servers are voters    → remove an unassigned voter other than the leader
     only the leader is unassigned      → transfer leadership to an assigned voter
+
+A follower *keeps up* if it has acknowledged everything that was committed a moment ago. Only the
+leader's successor needs every committed entry, because writes stop until it has the whole log.
 
 No voter is removed until all assigned servers vote, so the replica count never drops below the old
 or the new one. A permanently lost server delays only its own replacement.
 
-Lagging voters are removed first, and only once a majority of the remaining voters has caught up.
+Lagging voters are removed first, and only once a majority of the remaining voters keeps up.
 Otherwise the group could come to depend on a server that needs the group to rejoin (ADR 0014).
 A follower counts only if it has replied since the change began: it may have failed just before.
 
@@ -49,8 +52,10 @@ def next_step(
     members: Members,
     target_voters: Sequence[str],
     leader: str,
-    is_caught_up: Callable[[str], bool],
+    keeps_up: Callable[[str], bool],
     listeners: Sequence[str] = (),
+    *,
+    can_lead: Callable[[str], bool],
 ) -> MembershipStep | None:
     """Return the leader's next membership step, or None if it is finished or must wait."""
     voters, learners = members.voters, members.learners
@@ -62,18 +67,18 @@ def next_step(
             return ChangeMembers(Members(voters, (*learners, name)))
     catching_up = [name for name in learners if name in target_voters]
     for name in catching_up:
-        if is_caught_up(name):
+        if keeps_up(name):
             return ChangeMembers(Members((*voters, name), _without(learners, name)))
     if catching_up:
         return None
     surplus_voters = [name for name in voters if name not in target_voters]
-    caught_up = [name for name in voters if name == leader or is_caught_up(name)]
+    keeping_up = [name for name in voters if name == leader or keeps_up(name)]
     if removable := _without(surplus_voters, leader):
-        name = next((voter for voter in removable if voter not in caught_up), removable[0])
+        name = next((voter for voter in removable if voter not in keeping_up), removable[0])
         remaining = Members(_without(voters, name), learners)
-        can_commit = len(_without(caught_up, name)) >= remaining.majority
+        can_commit = len(_without(keeping_up, name)) >= remaining.majority
         return ChangeMembers(remaining) if can_commit else None
-    successors = [name for name in voters if name in target_voters and is_caught_up(name)]
+    successors = [name for name in voters if name in target_voters and can_lead(name)]
     return TransferLeadership(successors[0]) if surplus_voters and successors else None
 
 
@@ -103,7 +108,8 @@ class MemberChanger:
             return
         group.set_target_voters(tuple(target_voters))
         leader = self._routes.me.name
-        match next_step(members, target_voters, leader, group.is_ready_for_change, listeners):
+        keeps_up, can_lead = group.is_ready_for_change, group.is_ready_to_lead
+        match next_step(members, target_voters, leader, keeps_up, listeners, can_lead=can_lead):
             case ChangeMembers(new_members):
                 try:
                     group.change_members(new_members)

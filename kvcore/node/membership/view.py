@@ -195,11 +195,13 @@ class LocalClusterView:
         names = (*members.voters, *members.learners)
         voters = raft.committed_members.voters
         if raft.role is Role.LEADER:
+            # Operators rely on the meta group's flag to know that a server has the latest change.
+            is_up_to_date = raft.is_caught_up if group is self._meta.group else raft.keeps_up
             followers = [
                 Follower(
                     follower.name,
                     # Until it can vote, the group may be unable to replace this leader.
-                    is_current=follower.name in voters and raft.is_caught_up(follower.name),
+                    is_current=follower.name in voters and is_up_to_date(follower.name),
                     active=self._measure_elapsed(raft.last_contact(follower.name)),
                     lag=max(raft.last_index - follower.match, 0),
                     is_offline=self._is_offline(follower.name),
