@@ -52,6 +52,9 @@ class PrivateKey:
             self.writer.read_after_rejection.set()
             raise
 
+    async def get(self, _key):
+        return await self.kv.get(self.key)
+
     async def history(self, _key):
         entries = await self.kv.history(self.key)
         if self._was_rejected:

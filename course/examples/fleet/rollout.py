@@ -93,6 +93,18 @@ async def read_history(kv: KeyValue) -> list[KeyValue.Entry]:
             raise TimeoutError from error
 
 
+async def read_revision(kv: KeyValue) -> int:
+    """Return the key's latest revision, even if that is a tombstone, or 0 if it has none.
+
+    On nats-server, a lagging replica can serve `history`. The leader serves `get`, because the
+    bucket doesn't allow direct gets.
+    """
+    try:
+        return (await kv.get(KEY)).revision
+    except KeyNotFoundError as error:
+        return error.entry.revision if error.entry else 0
+
+
 async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
     """Write a release with compare-and-set. Return its revision, or None on a conflict.
 
@@ -113,7 +125,7 @@ async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
                 history = await read_history(kv)
                 if newer := [entry for entry in history if entry.revision > revision]:
                     return newer[0].revision if newer[0].value == value else None
-                if history[-1].revision < revision and not may_be_stored:
+                if not may_be_stored and await read_revision(kv) < revision:
                     return None  # the bucket may have been recreated
         except Error:
             may_be_stored = True
@@ -121,18 +133,16 @@ async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
 
 
 async def fetch_latest(kv: KeyValue) -> tuple[Release, int]:
-    """Return the latest valid release and the key's revision, retrying until a server replies."""
+    """Return the latest valid release and the key's revision. Retry until both are known."""
     while True:
         # Error includes NoKeysError, which nats-py can raise for an existing key.
         with suppress(Error, TimeoutError):
-            try:
-                await kv.get(KEY)
-            except KeyNotFoundError as error:
-                if error.entry is None:  # a deleted key still has a history
-                    return BUILT_IN, 0
+            if not (revision := await read_revision(kv)):
+                return BUILT_IN, 0
             history = await read_history(kv)
-            valid = [release for entry in history if (release := parse_release(entry.value))]
-            return valid[-1] if valid else BUILT_IN, history[-1].revision
+            if history[-1].revision >= revision:  # otherwise, the history is stale
+                valid = [release for entry in history if (release := parse_release(entry.value))]
+                return valid[-1] if valid else BUILT_IN, history[-1].revision
         await asyncio.sleep(RETRY_SECONDS)
 
 
