@@ -13,7 +13,6 @@ from nats.js.errors import (
 
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.simulated_check import in_simulation
-from kvcourse.exercises.lesson01_put_get.a_read_text import get_text_watch_the_key
 from kvcourse.exercises.lesson08_history.b_undelete import undelete_through_history
 from kvcourse.exercises.lesson10_consumers.a_worker import credit_once
 from kvcourse.exercises.lesson16_fleet.b_client import ConfigClientWatchAndPoll
@@ -47,11 +46,16 @@ def override_reply(kv, method, key, reply):
     setattr(kv, method, call)
 
 
-def test_get_text_confirms_an_empty_watch():
+@each_approach
+@pytest.mark.parametrize("watched_key", ["k", "missing"], ids=["stale", "empty"])
+def test_get_text_does_not_trust_a_new_watch(approach, watched_key):
+    get_text = right_answers("01a")[approach].parts["get_text"]
+
     async def scenario(_js, kv):
+        await kv.put("k", b"old")
+        override_reply(kv, "watch", "k", await kv.watch(watched_key))
         await kv.put("k", b"")
-        override_reply(kv, "watch", "k", await kv.watch("missing"))
-        assert await get_text_watch_the_key(kv, "k") == ""
+        assert await get_text(kv, "k") == ""
 
     run(scenario)
 

@@ -99,7 +99,7 @@ class TextReadHarness(Struct):
         "swallows_errors": "The server did not reply, so you don't know whether the key has a value. Does your except clause catch more than a missing key?",
         "leaks_watcher": "The result is correct, but each call leaves a watcher that keeps receiving updates. Where do you stop it?",
     },
-    compare="One solution calls get and catches KeyNotFoundError. The other watches the key and inspects the latest entry's operation, which costs a consumer on the server.",
+    compare="Both solutions call get and catch KeyNotFoundError. One escapes only the invalid bytes, and the other shows the whole value as bytes. Don't read a value with watch or history: on nats-server, they can be stale.",
 )
 def check(get_text: GetText, seeds: Iterable[int]) -> Verdict:
     """Check `get_text` in one simulation per seed."""
@@ -176,19 +176,12 @@ async def get_text_get_and_decode(kv, key):
 
 
 @solution
-async def get_text_watch_the_key(kv, key):
-    """Watch the key and inspect the operation of its latest entry."""
-    watcher = await kv.watch(key)
+async def get_text_repr_if_invalid(kv, key):
+    """Decode the value strictly, and fall back on its repr if it is not UTF-8."""
     try:
-        entry = await watcher.updates(timeout=5)
-        entry = entry or await kv.get(key)  # on nats-server, None can arrive too early
+        value = (await kv.get(key)).value
+        return "" if value is None else value.decode()
     except KeyNotFoundError:
         return None
-    finally:
-        await watcher.stop()
-    if entry.operation in ("DEL", "PURGE"):
-        return None
-    try:
-        return (entry.value or b"").decode()
-    except UnicodeDecodeError:
-        return repr(entry.value)
+    except UnicodeDecodeError as error:
+        return repr(error.object)

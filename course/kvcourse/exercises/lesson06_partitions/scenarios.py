@@ -116,13 +116,17 @@ async def block_next_write(cluster: BaseCluster, kv: KeyValue, bucket: str, key:
 async def entries_of(kv: KeyValue, key: str) -> list[KeyValue.Entry]:
     """Return a key's history, oldest first, retrying until the read succeeds.
 
-    The list is empty if the key was never written. On nats-server, it can lack the latest entries.
+    The list is empty if the key was never written. On nats-server, it can also be empty or lack the
+    latest entries of a key that exists. Rely on the entries that it has, never on a missing one.
     """
     return await _retry_listing(lambda: kv.history(key))
 
 
 async def keys_of(kv: KeyValue) -> list[str]:
-    """Return the bucket's sorted keys, retrying until the read succeeds."""
+    """Return the bucket's sorted keys, retrying until the read succeeds.
+
+    This is for checks, which run on kvcore. On nats-server, the list can be stale or empty.
+    """
     return sorted(await _retry_listing(kv.keys))
 
 
