@@ -188,6 +188,7 @@ class ApiHarness:
     def restarted(self, name: str = "KV_b") -> None:
         """Reload a stream and its consumers from the store."""
         old = self.streams[name]
+        old.save(self.index)
         self.streams[name] = Stream(old.gid, old.config, old.created, self.records)
         self.hosted[name] = Consumers(self.streams[name], Clock(self.now))
 

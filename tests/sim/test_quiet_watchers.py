@@ -1,0 +1,209 @@
+"""nats-py watches whose last write coincides with a fault, and the consumers that they leave."""
+
+import asyncio
+
+import pytest
+from nats.js.api import DeliverPolicy
+from nats.js.errors import APIError
+
+from kvcore import limits
+from kvcore.cluster import Cluster, run
+from kvcore.sim.simulation import Simulation
+
+SOON_S = 2  # less than nats-py needs to notice missing heartbeats
+
+
+async def create_bucket(cluster, **stream_settings):
+    """Return JetStream and a bucket that n1 leads, for a client of the last server."""
+    last = cluster.servers[-1].name
+    client = await cluster.connect(
+        server=last, allow_reconnect=True, reconnect_time_wait=0.1, max_reconnect_attempts=-1
+    )
+    js = client.jetstream()
+    kv = await js.create_key_value(bucket="b", replicas=len(cluster.servers), history=5)
+    await js.update_stream((await js.stream_info("KV_b")).config, **stream_settings)
+    await cluster.move_leader("b", "n1")
+    return js, kv
+
+
+async def open_watches(kv, count=1, key="k"):
+    watchers = [await kv.watch(key) for _ in range(count)]
+    for watcher in watchers:
+        assert await watcher.updates() is None
+    return watchers
+
+
+def take_revisions(watcher):
+    """Return the revisions that a watcher has received so far."""
+    queue = watcher._updates
+    return [queue.get_nowait().revision for _ in range(queue.qsize())]
+
+
+async def count_consumers(js):
+    return (await js.stream_info("KV_b")).state.consumer_count
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step_downs", [0, 1, 3])
+@pytest.mark.parametrize("key", ["k", "*"])
+def test_write_whose_delivery_was_lost_arrives_once(key, step_downs):
+    async def main():
+        async with Cluster.sim(3) as cluster:
+            _, kv = await create_bucket(cluster)
+            (watcher,) = await open_watches(kv, key=key)
+            writer = await (await cluster.connect(server="n2")).jetstream().key_value("b")
+            await cluster.partition(["n1", "n2"], ["n3"])
+            revision = await writer.put("k", b"v")
+            for leader in ("n2", "n1", "n2")[:step_downs]:
+                await cluster.move_leader("b", leader)
+            await cluster.heal()
+            await asyncio.sleep(SOON_S)
+            assert take_revisions(watcher) == [revision]
+            await asyncio.sleep(60)
+            assert take_revisions(watcher) == []
+
+    run(main)
+
+
+def test_write_that_is_acknowledged_by_the_next_leader_arrives():
+    async def main():
+        async with Cluster.sim(3) as cluster:
+            _, kv = await create_bucket(cluster)
+            await asyncio.sleep(1)
+            (watcher,) = await open_watches(kv)
+            put = asyncio.create_task(kv.put("k", b"v"))
+            await asyncio.sleep(0.001)
+            await cluster.crash("n1")
+            assert await put == (await watcher.updates(SOON_S)).revision
+
+    run(main)
+
+
+@pytest.mark.parametrize("home", ["leader", "follower"])
+def test_write_arrives_after_a_reconnect_that_the_server_has_not_noticed(home):
+    async def main():
+        writer = await simulation.connect()
+        kv = await writer.jetstream().create_key_value(bucket="b", replicas=3)
+        leader = simulation.leader("KV_b")
+        name = next(name for name in simulation.hosts if (name == leader) == (home == "leader"))
+        url = f"nats://{name}:{simulation.hosts[name].config.port}"
+        client = await simulation.connect(servers=[url])
+        (watcher,) = await open_watches(await client.jetstream().key_value("b"))
+        # A second client plays the old connection, which receives the delivery.
+        old, subscription = await simulation.connect(servers=[url]), watcher._sub._sub
+        await old.subscribe(subscription.subject)
+        await old.flush()
+        await client._send_unsubscribe(subscription._id)
+        await client.flush()
+        revision = await kv.put("k", b"v")
+        await asyncio.sleep(SOON_S)
+        assert take_revisions(watcher) == []
+        await client._send_subscribe(subscription)
+        assert (await watcher.updates(SOON_S)).revision == revision
+
+    with Simulation(servers=3) as simulation:
+        simulation.run(main())
+
+
+@pytest.mark.parametrize("fault", ["step-down", "restart"])
+def test_idle_updates_only_watch_replays_nothing(fault):
+    async def main():
+        async with Cluster.sim(3) as cluster:
+            js, kv = await create_bucket(cluster)
+            await kv.put("k", b"old")
+            updates = await js.subscribe(
+                "$KV.b.k", ordered_consumer=True, deliver_policy=DeliverPolicy.NEW
+            )
+            await kv.put("other", b"v")
+            for value in (b"first", b"second"):
+                for name in ("n1", "n2", "n3"):
+                    await (
+                        cluster.step_down("b") if fault == "step-down" else cluster.restart(name)
+                    )
+                    await asyncio.sleep(SOON_S)
+                await kv.put("k", value)
+                assert (await updates.next_msg()).data == value
+
+    run(main)
+
+
+@pytest.fixture(params=["default", "explicit"])
+def limit_of_six(request, monkeypatch):
+    """Return the stream settings with which a bucket has at most six consumers."""
+    if request.param == "explicit":
+        return {"max_consumers": 6}
+    monkeypatch.setattr(limits, "DEFAULT_CONSUMERS_COUNT", 6)
+    return {}
+
+
+def test_step_downs_cost_no_watcher_its_place(limit_of_six):
+    async def main():
+        async with Cluster.sim(3) as cluster:
+            js, kv = await create_bucket(cluster, **limit_of_six)
+            await js.add_consumer("KV_b", durable_name="idle")
+            watchers = await open_watches(kv, 5)
+            for _ in range(4):
+                await cluster.step_down("b")
+                await asyncio.sleep(0.5)
+                revision = await kv.put("k", b"v")
+                for watcher in watchers:
+                    assert (await watcher.updates(SOON_S)).revision == revision
+            with pytest.raises(APIError, match="10026"):
+                await kv.watch("k")
+            assert await count_consumers(js) == 6
+            assert (await js.consumer_info("KV_b", "idle")).name == "idle"
+
+    run(main)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["crash", "partition"])
+def test_long_outage_keeps_no_watcher_out(limit_of_six, fault):
+    """Meanwhile, nats-py restarts each watch several times, and may buffer the requests."""
+
+    async def main():
+        async with Cluster.sim(1 if fault == "crash" else 3) as cluster:
+            _, kv = await create_bucket(cluster, **limit_of_six)
+            watchers = await open_watches(kv, 6)
+            await (cluster.crash() if fault == "crash" else cluster.partition(["n1", "n2"], ["n3"]))
+            await asyncio.sleep(45)
+            await (cluster.restart() if fault == "crash" else cluster.heal())
+            await asyncio.sleep(SOON_S)
+            revision = await kv.put("k", b"v")
+            await asyncio.sleep(30 - SOON_S)
+            assert [take_revisions(watcher) for watcher in watchers] == [[revision]] * 6
+
+    run(main)
+
+
+@pytest.mark.slow
+def test_polling_keys_reaches_the_limit_after_a_failover(limit_of_six):
+    async def main():
+        async with Cluster.sim(3) as cluster:
+            _, kv = await create_bucket(cluster, **limit_of_six)
+            await kv.put("k", b"v")
+            await kv.watch("k")
+            await cluster.move_leader("b", "n2")
+            await asyncio.sleep(SOON_S)
+            for _ in range(5):
+                assert await kv.keys() == ["k"]
+            await asyncio.sleep(60)
+            with pytest.raises(APIError, match="10026"):
+                await kv.keys()
+
+    run(main)
+
+
+def test_replaced_consumer_is_deleted_before_its_inactive_threshold():
+    async def main():
+        async with Cluster.sim(3) as cluster:
+            js, kv = await create_bucket(cluster)
+            await kv.put("k", b"v")
+            await kv.watch("k")
+            await cluster.move_leader("b", "n2")
+            await asyncio.sleep(SOON_S)
+            assert await count_consumers(js) == 2
+            await asyncio.sleep(30)
+            assert await count_consumers(js) == 1
+
+    run(main)
