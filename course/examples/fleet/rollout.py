@@ -85,7 +85,7 @@ class Monitor:
 
 async def read_history(kv: KeyValue) -> list[KeyValue.Entry]:
     """Return the key's entries, oldest first, or raise TimeoutError."""
-    # Without a timeout, `history` can wait forever if the leader crashes during the call.
+    # The JetStream timeout doesn't cover the wait for entries, which a lost replica never sends.
     async with asyncio.timeout(HISTORY_TIMEOUT_SECONDS):
         try:
             return await kv.history(KEY)

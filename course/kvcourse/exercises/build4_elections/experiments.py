@@ -55,6 +55,6 @@ async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple
         if leader:
             await cluster.restart(leader)
         await asyncio.sleep(1)
-    async with asyncio.timeout(10):  # `keys` can wait forever after a leader change
+    async with asyncio.timeout(10):  # `keys` can hang if a replica is lost
         stored = await kv.keys()
     return len(acked), len(set(acked) & set(stored))

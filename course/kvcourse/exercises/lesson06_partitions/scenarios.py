@@ -133,7 +133,7 @@ async def keys_of(kv: KeyValue) -> list[str]:
 async def _retry_listing(read: Callable[[], Awaitable[list[T]]]) -> list[T]:
     while True:
         try:
-            # `history` and `keys` can wait forever if the leader crashes during the call.
+            # The JetStream timeout doesn't cover the wait for entries.
             async with asyncio.timeout(_LISTING_TIMEOUT_SECONDS):
                 return await read()
         except nats.js.errors.NoKeysError:

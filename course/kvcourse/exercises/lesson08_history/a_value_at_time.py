@@ -326,7 +326,7 @@ async def read_history(kv, key):
         latest = error.entry  # a tombstone, or None
     if latest is None:
         return []
-    async with asyncio.timeout(10):  # `history` can wait forever if the leader crashes
+    async with asyncio.timeout(10):  # `history` can hang if a replica is lost
         while True:
             with suppress(NoKeysError):
                 entries = await kv.history(key)

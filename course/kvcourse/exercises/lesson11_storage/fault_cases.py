@@ -124,7 +124,7 @@ async def _list_keys(cluster: BaseCluster) -> list[str]:
         try:
             kv: KeyValue = await client.jetstream().key_value("desk")
             await kv.put("probe", b"")
-            async with asyncio.timeout(5):  # `keys` can wait forever after a leader change
+            async with asyncio.timeout(5):  # `keys` can hang if a replica is lost
                 return list(await kv.keys())
         except NotFoundError:
             return []
