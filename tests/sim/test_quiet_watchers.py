@@ -1,9 +1,11 @@
 """nats-py watches whose last write coincides with a fault, and the consumers that they leave."""
 
 import asyncio
+from dataclasses import replace
+from functools import partial
 
 import pytest
-from nats.js.api import DeliverPolicy
+from nats.js.api import ConsumerConfig, DeliverPolicy
 from nats.js.errors import APIError
 
 from kvcore import limits
@@ -84,6 +86,9 @@ def test_write_arrives_after_a_reconnect_that_the_server_has_not_noticed(home):
     async def main():
         writer = await simulation.connect()
         kv = await writer.jetstream().create_key_value(bucket="b", replicas=3)
+        await writer.jetstream().update_stream(
+            (await kv.status()).stream_info.config, max_consumers=1
+        )
         leader = simulation.leader("KV_b")
         name = next(name for name in simulation.hosts if (name == leader) == (home == "leader"))
         url = f"nats://{name}:{simulation.hosts[name].config.port}"
@@ -133,13 +138,18 @@ def limit_of_six(request, monkeypatch):
     if request.param == "explicit":
         return {"max_consumers": 6}
     monkeypatch.setattr(limits, "DEFAULT_CONSUMERS_COUNT", 6)
+    monkeypatch.setattr(limits, "DEFAULT_CONSUMERS_HARD_COUNT", 12)
     return {}
 
 
-def test_step_downs_cost_no_watcher_its_place(limit_of_six):
+@pytest.mark.slow
+@pytest.mark.parametrize("has_observer", [False, True])
+def test_step_downs_cost_no_watcher_its_place(limit_of_six, has_observer):
     async def main():
         async with Cluster.sim(3) as cluster:
             js, kv = await create_bucket(cluster, **limit_of_six)
+            if has_observer:
+                await (await cluster.connect()).subscribe(">")
             await js.add_consumer("KV_b", durable_name="idle")
             watchers = await open_watches(kv, 5)
             for _ in range(4):
@@ -157,21 +167,83 @@ def test_step_downs_cost_no_watcher_its_place(limit_of_six):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["crash", "partition"])
+@pytest.mark.parametrize("fault", ["crash", "pause", "partition"])
 def test_long_outage_keeps_no_watcher_out(limit_of_six, fault):
     """Meanwhile, nats-py restarts each watch several times, and may buffer the requests."""
 
     async def main():
-        async with Cluster.sim(1 if fault == "crash" else 3) as cluster:
+        async with Cluster.sim(3 if fault == "partition" else 1) as cluster:
             _, kv = await create_bucket(cluster, **limit_of_six)
             watchers = await open_watches(kv, 6)
-            await (cluster.crash() if fault == "crash" else cluster.partition(["n1", "n2"], ["n3"]))
+            begin, end = {
+                "crash": (cluster.crash, cluster.restart),
+                "pause": (cluster.pause, cluster.resume),
+                "partition": (partial(cluster.partition, ["n1", "n2"], ["n3"]), cluster.heal),
+            }[fault]
+            await begin()
             await asyncio.sleep(45)
-            await (cluster.restart() if fault == "crash" else cluster.heal())
+            await end()
             await asyncio.sleep(SOON_S)
             revision = await kv.put("k", b"v")
             await asyncio.sleep(30 - SOON_S)
             assert [take_revisions(watcher) for watcher in watchers] == [[revision]] * 6
+
+    run(main)
+
+
+async def list_keys_until_rejected(kv):
+    while True:
+        await kv.keys()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("outage_s", [3, 25])
+def test_polling_keys_takes_no_disconnected_watchers_place(limit_of_six, outage_s):
+    async def main():
+        async with Cluster.sim(3) as cluster:
+            _, kv = await create_bucket(cluster, **limit_of_six)
+            (watcher,) = await open_watches(kv)
+            other = await (await cluster.connect(server="n1")).jetstream().key_value("b")
+            await other.put("other", b"v")
+            await cluster.partition(["n1", "n2"], ["n3"])
+            for _ in range(outage_s):
+                with pytest.raises(APIError, match="10026"):
+                    await list_keys_until_rejected(other)
+                await asyncio.sleep(1)
+            revision = await other.put("k", b"v")
+            await cluster.heal()
+            assert (await watcher.updates(30 if outage_s > 20 else SOON_S)).revision == revision
+
+    run(main)
+
+
+@pytest.mark.slow
+def test_watch_calls_that_time_out_keep_no_watcher_out(limit_of_six):
+    async def main():
+        async with Cluster.sim(1) as cluster:
+            _, kv = await create_bucket(cluster, **limit_of_six)
+            await cluster.pause()
+            calls = [kv.watch("k") for _ in range(6)]
+            await asyncio.gather(*calls, return_exceptions=True)
+            await cluster.resume()
+            await asyncio.sleep(30)
+            await open_watches(kv, 6)
+
+    run(main)
+
+
+def test_restarts_exceed_the_default_limit_only_up_to_the_hard_limit(monkeypatch):
+    monkeypatch.setattr(limits, "DEFAULT_CONSUMERS_COUNT", 2)
+    monkeypatch.setattr(limits, "DEFAULT_CONSUMERS_HARD_COUNT", 4)
+
+    async def main():
+        async with Cluster.sim(1) as cluster:
+            js, _ = await create_bucket(cluster)
+            config = ConsumerConfig(deliver_policy=DeliverPolicy.BY_START_SEQUENCE, opt_start_seq=1)
+            for _ in range(4):
+                await js.subscribe("$KV.b.k", ordered_consumer=True, config=replace(config))
+            with pytest.raises(APIError, match="10026"):
+                await js.subscribe("$KV.b.k", ordered_consumer=True, config=replace(config))
 
     run(main)
 

@@ -39,6 +39,8 @@ class OrderedConsumer(Consumer):
         self._shared_search = shared_search
         super().__init__(stream, name, clock, now, last_seq)
         self._is_resumed = self._is_disrupted = last_seq is None
+        self.has_reconnected = False  # the client subscribed again after a delivery
+        self._was_subscribed = False
         self._must_deliver = False  # only a message can reveal whether earlier ones were lost
         self._first_seq = stream.consumers[name].start_seq or self._choose_first_seq(self._last_seq)
         if self._is_resumed:
@@ -48,7 +50,7 @@ class OrderedConsumer(Consumer):
 
     def _start_search(self, creation_seq: int) -> Iterator[Sequence[int]]:
         search = super()._start_search(creation_seq)
-        if self._is_restart:
+        if self.config.is_restart:
             return self._shared_search.walk(self.config.filters, self._scanned_seq + 1)
         return search
 
@@ -62,10 +64,6 @@ class OrderedConsumer(Consumer):
             yield self.stream.messages.select_stored([newest])
 
     @property
-    def _is_restart(self) -> bool:
-        return self.config.deliver_policy == "by_start_sequence"
-
-    @property
     def is_obsolete(self) -> bool:
         """Whether the consumer has a gap, so that its client must replace it."""
         return self._consumer_seq >= RESUMED
@@ -76,15 +74,25 @@ class OrderedConsumer(Consumer):
         return self._consumer_seq > RESUMED
 
     @property
-    def may_be_left_over(self) -> bool:
-        """Whether a fault could explain why the consumer has no subscriber."""
-        return self._is_disrupted or self._is_restart or self.is_obsolete
+    def last_seen_at(self) -> Nanos:
+        """When the consumer last had a subscriber, or else when it began to run on this server."""
+        return self._last_interest_at
+
+    def is_overdue(self, now: Nanos) -> bool:
+        """Return whether the client has had enough time to subscribe or to reconnect."""
+        return not self.interested and now >= self._last_interest_at + limits.WATCHER_RETURN_NS
+
+    def may_be_left_over(self, now: Nanos) -> bool:
+        """Return whether a fault could explain why the consumer has no subscriber."""
+        if self._is_disrupted or self.config.is_restart or self.is_obsolete:
+            return True
+        return not self._was_subscribed and self.is_overdue(now)  # the create request timed out
 
     def on_subscribed(self) -> None:
         """Handle a new subscription, such as that of a client that has reconnected."""
         if not self._consumer_seq:
             return
-        self._must_deliver = True
+        self._must_deliver = self.has_reconnected = True
         if self._is_resumed:
             # The sequences began again at 1, so the next one could be what the client expects.
             self._consumer_seq = RESUMED
@@ -102,7 +110,9 @@ class OrderedConsumer(Consumer):
         ):
             self._search = self._search_repeat()
             return []
-        return super().serve(now, has_interest, budget)
+        deliveries = super().serve(now, has_interest, budget)
+        self._was_subscribed |= self.interested
+        return deliveries
 
     def _take_delivery(self, message: StoredMessage) -> Delivery:
         self._must_deliver = False

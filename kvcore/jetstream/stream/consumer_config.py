@@ -88,6 +88,11 @@ class ConsumerConfig(StrictStruct):
         return self.flow_control and self.max_deliver == 1 and not self.deliver_group
 
     @property
+    def is_restart(self) -> bool:
+        """Whether these are the settings with which clients replace an ordered push consumer."""
+        return self.is_ordered and self.deliver_policy == "by_start_sequence"
+
+    @property
     def sample_percent(self) -> int:
         """The percentage of acks that are published as metrics."""
         return parse_percent(self.sample_freq) or 0

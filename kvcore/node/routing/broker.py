@@ -332,6 +332,10 @@ class Broker:
         """Return whether a client on any server subscribes to this subject."""
         return self.router.has_client(subject)
 
+    def has_literal_client(self, subject: str) -> bool:
+        """Return whether a client on any server subscribes to this subject without a wildcard."""
+        return any(sub.subject == subject for sub in self.router.find_subscribers(subject))
+
     def is_behind(self, subject: str) -> bool:
         """Return whether all clients subscribed to a subject are on slow peers."""
         subscribers = self.router.find_subscribers(subject)

@@ -1,53 +1,108 @@
 """The leader's part of a stream's limit on consumers.
 
-A client replaces its watch's consumer after a failover, and the old one must not cost it its place.
-So at the limit, the leader proposes the deletion of a leftover consumer ahead of the creation.
+A client restarts its watch after a fault by creating another consumer, and nats.go ends the watch
+if that fails. So at the limit, the leader proposes deletions ahead of a creation:
+
+- A restart takes the place of any ordered consumer that no client needs.
+- Another creation takes only the place of a leftover whose client is not expected to return.
 
 Every replica checks `max_consumers` when it applies a creation. Only the leader checks the default
 limit: a check at apply time would drop consumers from a log of release 0.1.0, which had no limit.
+Leftovers don't count toward that limit, and restarts may exceed it, up to a hard limit.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+from itertools import islice
 
 from kvcore import limits
 from kvcore.jetstream.commands import CreateConsumer, DeleteConsumer
+from kvcore.jetstream.consumer.ordered import OrderedConsumer
 from kvcore.jetstream.consumer.registry import Consumers
+from kvcore.jetstream.stream import consumer_config, consumer_state
+from kvcore.limits import Nanos
+
+# In a burst of restarts, each one may inspect all the uncommitted ones.
+_decode = lru_cache(maxsize=limits.DEFAULT_CONSUMERS_HARD_COUNT)(consumer_config.decode)
 
 
-def plan_admission(
-    command: CreateConsumer,
-    consumers: Consumers,
-    proposals: Iterable[object],
-    has_interest: Callable[[str], bool],
-) -> list[str] | None:
-    """Return the consumers to delete before a creation, or None if the default limit rejects it."""
-    stream = consumers.stream
-    names = _list_future_names(stream.consumers, proposals)
-    is_explicit = stream.config.max_consumers > 0
-    limit = stream.config.max_consumers if is_explicit else limits.DEFAULT_CONSUMERS_COUNT
-    excess = len(names) + 1 - limit
-    if excess <= 0 or command.action == "update" or command.name in names:
-        return []
-    leftovers, obsolete_count = [], 0
-    for watch in consumers.list_ordered():
-        if watch.name not in names:
-            continue
-        if has_interest(watch.config.deliver_subject):
-            obsolete_count += watch.is_obsolete  # perhaps of a connection that is about to time out
-        elif watch.may_be_left_over:
-            leftovers.append(watch)
-    if not is_explicit and len(leftovers) + obsolete_count < excess:
-        return None
-    leftovers.sort(key=lambda watch: not watch.has_sent_gap)  # the others' clients may yet return
-    return [watch.name for watch in leftovers[:excess]]
+class ConsumerLimit:
+    """A stream's consumers as they will be once all `proposals` have succeeded.
 
+    `has_subscriber` tests a deliver subject, and must ignore wildcard subscriptions.
+    """
 
-def _list_future_names(current: Iterable[str], proposals: Iterable[object]) -> dict[str, None]:
-    """Return the consumers that exist once all proposals have succeeded."""
-    names = dict.fromkeys(current)
-    for proposal in proposals:
-        if isinstance(proposal, CreateConsumer):
-            names[proposal.name] = None
-        elif isinstance(proposal, DeleteConsumer):
-            names.pop(proposal.name, None)
-    return names
+    def __init__(
+        self,
+        consumers: Consumers,
+        proposals: Iterable[object],
+        has_subscriber: Callable[[str], bool],
+    ) -> None:
+        self._consumers = consumers
+        self._stream = consumers.stream
+        self._has_subscriber = has_subscriber
+        # The values are the creations that have not been applied yet.
+        self._by_name: dict[str, CreateConsumer | None] = dict.fromkeys(self._stream.consumers)
+        for proposal in proposals:
+            if isinstance(proposal, CreateConsumer):
+                self._by_name.setdefault(proposal.name, proposal)
+            elif isinstance(proposal, DeleteConsumer):
+                self._by_name.pop(proposal.name, None)
+
+    def plan_admission(self, command: CreateConsumer, now: Nanos) -> list[str] | None:
+        """Return the consumers to delete first, or None if the default limit rejects a creation."""
+        is_explicit = self._stream.config.max_consumers > 0
+        limit = self._stream.config.max_consumers if is_explicit else limits.DEFAULT_CONSUMERS_COUNT
+        excess = len(self._by_name) + 1 - limit
+        if excess <= 0 or command.action == "update" or command.name in self._by_name:
+            return []
+        watches = [
+            watch
+            for watch in self._consumers.list_ordered()
+            if self._by_name.get(watch.name, command) is None
+        ]
+        is_restart = self._is_restart(command)
+        candidates = self._iter_unneeded(watches) if is_restart else self._iter_left(watches, now)
+        evicted = list(islice(candidates, excess))
+        if is_explicit:
+            return evicted
+        if len(self._by_name) - len(evicted) >= limits.DEFAULT_CONSUMERS_HARD_COUNT:
+            return None
+        return evicted if is_restart or self._count_leftovers(watches, now) >= excess else None
+
+    def _is_restart(self, command: CreateConsumer) -> bool:
+        config = _decode(command.config_json)
+        is_tracked = command.tracks_progress or consumer_state.is_tracked(
+            config, self._stream.config
+        )
+        return config.is_restart and not is_tracked
+
+    def _is_subscribed(self, watch: OrderedConsumer) -> bool:
+        return self._has_subscriber(watch.config.deliver_subject)
+
+    def _count_leftovers(self, watches: list[OrderedConsumer], now: Nanos) -> int:
+        return sum(
+            watch.is_obsolete or (watch.may_be_left_over(now) and not self._is_subscribed(watch))
+            for watch in watches
+        )
+
+    def _iter_left(self, watches: list[OrderedConsumer], now: Nanos) -> Iterator[str]:
+        """Iterate over the leftovers whose clients are not expected to return."""
+        for watch in watches:
+            is_left = watch.has_sent_gap or (watch.may_be_left_over(now) and watch.is_overdue(now))
+            if is_left and not self._is_subscribed(watch):
+                yield watch.name
+
+    def _iter_unneeded(self, watches: list[OrderedConsumer]) -> Iterator[str]:
+        """Iterate over the consumers that a restart may replace, the most certain first."""
+        watches = sorted(watches, key=lambda watch: (not watch.has_sent_gap, watch.last_seen_at))
+        yield from (watch.name for watch in watches if not self._is_subscribed(watch))
+        # The restarts that a client sends during an outage arrive together.
+        for command in filter(None, self._by_name.values()):
+            subject = _decode(command.config_json).deliver_subject
+            if self._is_restart(command) and not self._has_subscriber(subject):
+                yield command.name
+        # The subscriber is the client's old connection, which takes minutes to time out.
+        for watch in watches:
+            if watch.has_sent_gap and watch.has_reconnected and self._is_subscribed(watch):
+                yield watch.name

@@ -58,7 +58,7 @@ from kvcore.node.replies import ApiReplies
 from kvcore.node.routing.broker import Broker
 from kvcore.node.routing.router import Handler, InternalSubscription, Publication
 from kvcore.node.routing.routes import Routes
-from kvcore.node.streams.consumer_limit import plan_admission
+from kvcore.node.streams.consumer_limit import ConsumerLimit
 from kvcore.node.streams.follower_reads import ApiExecutor, FollowerReads, may_be_stale
 from kvcore.node.tracer import Tracer
 
@@ -323,8 +323,8 @@ class StreamReplica:
 
     def _admit_consumer(self, command: CreateConsumer) -> bool:
         """Free a place for a consumer if necessary, and return whether to propose its creation."""
-        proposals, has_interest = self.group.proposals, self._broker.has_client
-        leftovers = plan_admission(command, self.consumers, proposals, has_interest)
+        limit = ConsumerLimit(self.consumers, self.group.proposals, self._broker.has_literal_client)
+        leftovers = limit.plan_admission(command, self._clock.now)
         for name in leftovers or ():
             self.propose(DeleteConsumer(name, "", 0))
         return leftovers is not None
