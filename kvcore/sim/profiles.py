@@ -20,6 +20,7 @@ class ServerProfile(FrozenStruct):
     balances_direct_gets: bool = False
     forgets_memory_streams: bool = False
     prechecks_writes: bool = False
+    spreads_watches: bool = False
     skips_read_index: bool = False
     is_silent_during_failover: bool = False
     startup_timeout: Nanos = 5 * SECOND_NS  # for a new cluster's first election
@@ -33,6 +34,7 @@ _PROFILES = {
         balances_direct_gets=True,
         forgets_memory_streams=True,
         prechecks_writes=True,
+        spreads_watches=True,
         skips_read_index=True,
         is_silent_during_failover=True,
         startup_timeout=3 * NATS_TIMERS.election_max,  # allows for two split votes

@@ -176,6 +176,7 @@ class Simulation:
             balances_direct_gets=self._profile.balances_direct_gets,
             forgets_memory_streams=self._profile.forgets_memory_streams,
             prechecks_writes=self._profile.prechecks_writes,
+            spreads_watches=self._profile.spreads_watches,
             skips_read_index=self._profile.skips_read_index,
             is_silent_during_failover=self._profile.is_silent_during_failover,
             consensus=settings["consensus"],

@@ -60,6 +60,7 @@ from kvcore.node.routing.router import Handler, InternalSubscription, Publicatio
 from kvcore.node.routing.routes import Routes
 from kvcore.node.streams.consumer_limit import ConsumerLimit
 from kvcore.node.streams.follower_reads import ApiExecutor, FollowerReads, may_be_stale
+from kvcore.node.streams.watch_hosts import WatchHosts
 from kvcore.node.tracer import Tracer
 
 StreamGroup: TypeAlias = Group[StreamCommand, Outcome]
@@ -131,6 +132,7 @@ class StreamReplica:
         # A cycle would keep a removed replica in memory forever (`server/gc_pauses.py`).
         self._consumer_subjects = ConsumerSubjects(weakref.proxy(self), clock, broker)
         self._follower_reads = FollowerReads(group, stream, config, broker, api.direct, requests)
+        self._hosts = WatchHosts(group, stream, config, clock, routes)
         self._deletions: dict[str, int] = {}  # log index of each pending consumer deletion
         self._pull_rejections: list[Delivery] = []  # sent once the stream has a leader again
         self._expiry_proposed = False
@@ -246,6 +248,7 @@ class StreamReplica:
         self._deferred_replies.clear()
         self._deletions.clear()
         self._expiry_proposed = False
+        self._hosts.step_down()
         self._pull_rejections = self.consumers.hand_over()
         self.consumers = Consumers(self.stream)
 
@@ -316,6 +319,8 @@ class StreamReplica:
                 rejection = self._api.reject("consumer_create", errors.CONSUMERS_FULL)
                 self._replies.send(command.reply, rejection)
             return 0
+        if isinstance(command, CreateConsumer):
+            command = self._hosts.place(command)
         index = self._append(replace(command, time=self._stream_clock.now(self.stream.time)))
         if index and isinstance(command, DeleteConsumer):
             self._deletions[command.name] = index
@@ -451,17 +456,20 @@ class StreamReplica:
     def _defer_reply(self, outcome: Outcome) -> bool:
         """Defer a create reply if its consumer is not ready; return whether it was deferred."""
         match outcome.result:
-            case ConsumerCreated(name=name) if not self.consumers.is_ready(name):
+            case ConsumerCreated(name=name) if not self._is_ready(name):
                 self._deferred_replies.append((name, outcome))
                 return True
             case _:
                 return False
 
+    def _is_ready(self, consumer: str) -> bool:
+        return self.consumers.is_ready(consumer) and self._hosts.has_started(consumer)
+
     def _send_deferred_replies(self) -> None:
         """Send the deferred create replies of consumers that are now ready."""
         if not self._deferred_replies:
             return
-        is_ready = self.consumers.is_ready
+        is_ready = self._is_ready
         ready = [outcome for name, outcome in self._deferred_replies if is_ready(name)]
         self._deferred_replies = [
             deferred for deferred in self._deferred_replies if not is_ready(deferred[0])
@@ -514,7 +522,11 @@ class StreamReplica:
     def poll(self) -> None:
         """Deliver due messages, propose expirations and advance membership changes."""
         now = self._clock.now
+        must_wait: Callable[[str], bool] | None
         must_wait = self._broker.is_behind if self._routes.has_slow_peer else None
+        if self._hosts.is_enabled:
+            self.consumers.release()
+            must_wait = self._hosts.refresh(self._broker.has_client, must_wait)
         self._broker.deliver(self.consumers.poll(now, self._broker.has_client, must_wait=must_wait))
         for event in self.consumers.drain_events():
             self._advisories.publish(event)
@@ -555,7 +567,7 @@ class StreamReplica:
 
     def deadline(self) -> Nanos | None:
         """Return when `poll` is next due. A time in the past means immediately."""
-        times = [self.consumers.deadline()]
+        times = [self.consumers.deadline(), self._hosts.deadline]
         if not self._expiry_proposed:
             times.append(self._get_next_expiry())
         return min((at for at in times if at is not None), default=None)
