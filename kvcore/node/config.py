@@ -108,7 +108,7 @@ class NodeConfig(FrozenStruct):
     engines: tuple[str, ...] = ("file",)  # for file streams; the first is the default
     balances_direct_gets: bool = False  # a random replica serves each one, as in nats-server
     forgets_memory_streams: bool = False  # a standalone server deletes them when it restarts
-    prechecks_writes: bool = False  # the leader rejects conflicts with uncommitted writes
+    prechecks_writes: bool = False  # uncommitted writes cause conflicts and count toward limits
     spreads_watches: bool = False  # each watch depends on a random replica, as in nats-server
     skips_read_index: bool = False  # the leader serves gets without confirming that it still leads
     is_silent_during_failover: bool = False  # API requests for a crashed leader get no reply

@@ -98,7 +98,7 @@ class CustomStream(Stream):
             raise CustomCodeError(f"put({key!r}, …) returned {revision!r}, not a revision")
         return revision
 
-    def precheck(self, subject: str, header: bytes, proposals: Iterable[object]) -> None:
+    def precheck(self, command: Publish, proposals: Iterable[object]) -> None:
         """Reject nothing, because the custom store decides every compare-and-set."""
 
     def _publish(self, command: Publish) -> Outcome:

@@ -62,7 +62,7 @@ def _check_header_conditions(
         return errors.STREAM_DOES_NOT_MATCH
     if (value := headers.get(publish_headers.TTL)) and not config.allow_msg_ttl and read_ttl(value):
         return errors.TTL_DISABLED
-    if error := _check_subject_sequence(messages, subject, headers):
+    if error := check_subject_sequence(messages, subject, headers):
         return error
     if (value := headers.get(publish_headers.EXPECTED_LAST_SEQ)) and read_sequence(
         value
@@ -86,36 +86,13 @@ def check_compare_and_set(messages: Messages, subject: str, expected: int) -> Ap
     return None
 
 
-def _check_subject_sequence(
-    messages: Messages, subject: str, headers: HeaderMap
-) -> ApiError | None:
+def check_subject_sequence(messages: Messages, subject: str, headers: HeaderMap) -> ApiError | None:
+    """Return an error if a message's compare-and-set headers are incomplete or don't hold."""
     other_subject = headers.get(publish_headers.EXPECTED_SUBJECT)
     if expected := headers.get(publish_headers.EXPECTED_SUBJECT_SEQ):
         compared = decode_value(other_subject) if other_subject else subject
         return check_compare_and_set(messages, compared, read_sequence(expected))
     return errors.SUBJECT_SEQUENCE_MISSING if other_subject else None
-
-
-def check_before_proposal(
-    messages: Messages,
-    uncommitted: list[tuple[str, bytes | None]],
-    subject: str,
-    headers: HeaderMap,
-) -> ApiError | None:
-    """Reject a message that depends on an uncommitted one, given as its subject and header block.
-
-    An outdated revision is rejected too. If it were proposed, it would block valid writes.
-    """
-    if msg_id := headers.get(publish_headers.MSG_ID):
-        blocks = (block for _, block in uncommitted if block and msg_id in block)
-        for other in map(publish_headers.read_headers, blocks):
-            if other.get(publish_headers.MSG_ID) == msg_id:
-                return errors.MSG_ID_UNCOMMITTED
-    if headers.get(publish_headers.EXPECTED_SUBJECT_SEQ):
-        compared = decode_value(headers.get(publish_headers.EXPECTED_SUBJECT, b"")) or subject
-        if any(written == compared for written, _ in uncommitted):
-            return errors.SUBJECT_UNCOMMITTED
-    return _check_subject_sequence(messages, subject, headers)
 
 
 def check_after_dedup(

@@ -15,6 +15,7 @@ the index, the counts, the message IDs and the expiry times.
 """
 
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import TypeAlias, assert_never
 
 from msgspec import Struct
@@ -44,6 +45,7 @@ from kvcore.jetstream.stream import (
     consumer_config,
     consumer_rules,
     consumer_state,
+    precheck,
     publish,
     publish_headers,
     retention,
@@ -273,14 +275,12 @@ class Stream:
         self._budget.used += self.messages.bytes - bytes_before
         return outcome
 
-    def precheck(self, subject: str, header: bytes, proposals: Iterable[object]) -> ApiError | None:
+    def precheck(self, command: Publish, proposals: Iterable[object]) -> ApiError | None:
         """Return the error that nats-server's leader sends instead of proposing a message."""
-        headers, stored_as = publish_headers.read_headers(header), self._transform_subject
-        msg_id = publish_headers.decode_value(headers.get(publish_headers.MSG_ID, b""))
-        if self._recent_ids.find(msg_id):
-            return None  # only `apply` knows whether the duplicate window has passed
-        writes = [(stored_as(p.subject), p.header) for p in proposals if isinstance(p, Publish)]
-        return publish.check_before_proposal(self.messages, writes, stored_as(subject), headers)
+        writes = chain([command], (each for each in proposals if isinstance(each, Publish)))
+        if self._transform is not None:
+            writes = chain(replace(w, subject=self._transform_subject(w.subject)) for w in writes)
+        return precheck.check(self.config, self.messages, self._recent_ids, next(writes), writes)
 
     def _publish(self, command: Publish) -> Outcome:
         if self._transform is not None:

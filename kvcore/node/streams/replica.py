@@ -372,9 +372,10 @@ class StreamReplica:
 
     def _reject_conflict(self, message: Publication) -> bool:
         """Reject a message if nats-server would not propose it, and return whether it was."""
-        if not message.header or self.group.is_alone:
+        if self.group.is_alone:
             return False
-        error = self.stream.precheck(message.subject, message.header, self.group.proposals)
+        command = Publish(message.subject, "", message.header, message.payload, 0)
+        error = self.stream.precheck(command, self.group.proposals)
         if error is not None and message.reply and not self.stream.config.no_ack:
             self._broker.publish(message.reply, "", None, error.pub_ack(self.name))
         return error is not None
