@@ -26,16 +26,20 @@ async def create_bucket(cluster):
 
 
 async def open_watch_on_each_host(js):
-    """Return a subscription per host. Unlike `kv.watch`, these never move to another host."""
+    """Return an ordered consumer per host. Unlike with `kv.watch`, the client replaces none."""
     watches = {}
     while watches.keys() != SERVERS:
-        watch = await js.subscribe("$KV.b.k", config=build_config(), idle_heartbeat=5)
+        watch = await js.subscribe(
+            "$KV.b.k", config=build_config(), idle_heartbeat=5, flow_control=True
+        )
         watches[(await watch.consumer_info()).config.metadata[HOST]] = watch
     return watches
 
 
 def build_config():
-    return ConsumerConfig(ack_policy="none", deliver_policy="new", inactive_threshold=300)
+    return ConsumerConfig(
+        ack_policy="none", deliver_policy="new", max_deliver=1, inactive_threshold=300
+    )
 
 
 async def find_stalled(kv, watches):
@@ -61,15 +65,20 @@ def test_watch_is_stalled_exactly_while_its_host_is_lost(fault, repair):
     run_like_nats(scenario)
 
 
-def test_watch_keeps_its_host_across_elections():
+@pytest.mark.parametrize(("lost", "other"), [("n1", "n3"), ("n3", "n1")])
+def test_watch_keeps_its_host_across_elections(lost, other):
     async def scenario(cluster):
         js, kv = await create_bucket(cluster)
         watches = await open_watch_on_each_host(js)
-        await cluster.crash("n1")
-        assert await find_stalled(kv, watches) == {"n1"}
-        for leader in ("n2", "n3", "n2"):
+        await cluster.crash(lost)
+        assert await find_stalled(kv, watches) == {lost}
+        for leader in ("n2", other, "n2"):
             await cluster.move_leader("b", leader)
-            assert await find_stalled(kv, watches) == {"n1"}
+            assert await find_stalled(kv, watches) == {lost}
+        assert watches[lost].pending_msgs == 0  # not even the message that a new leader repeats
+        await cluster.restart(lost)
+        await asyncio.sleep(3)
+        assert watches[lost].pending_msgs
 
     run_like_nats(scenario)
 
