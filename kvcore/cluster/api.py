@@ -98,7 +98,8 @@ class Cluster(BaseCluster):
                 `election_timeout` is a (shortest, longest) pair in seconds, by default (0.3, 0.6).
                 `heartbeat` is the heartbeat interval in seconds, by default 0.05.
                 `like="nats"` replaces these defaults with nats-server's, and adds its stale gets,
-                rejections, timeouts and memory-bucket behavior; see `docs/like-nats.md`.
+                rejections, timeouts, stalled watches and memory-bucket behavior; see
+                `docs/like-nats.md`.
                 `jetstream=False` starts the servers without JetStream.
                 `stall_seconds` is the CPU time that one statement may use, by default 60.
                 `consensus`, `store` and `log` take your own classes; see `Simulation`.
