@@ -122,7 +122,12 @@ MINORITY = {
     "faults": {"isolate": 1, "crash": 1},
     "count": 3,
 }
-PAUSE = {"faults": {"pause": 1}, "duration_range": (1.0, 1.5), "count": 3}
+DEPOSED_LEADER = {  # its clients give up on their writes quickly, and go on to read
+    "work": replace(QUICK.work, clients=8, watchers=0, keys=1, timeout=0.1, pause=0.05),
+    "faults": {"isolate": 1},
+    "duration_range": (1.0, 1.5),
+    "count": 3,
+}
 OUTAGE = {"faults": {"outage": 1}}
 RETRIES = {
     "work": replace(QUICK.work, has_ids=True, timeout=0.2),
@@ -137,7 +142,7 @@ NEW_DISK = {"faults": {"new-disk": 1}}
     ("bug", "config", "kind", "first"),
     [
         (skip_revision_check, {}, "condition", 0),
-        (skip_read_index, PAUSE, "watch", 6),
+        (skip_read_index, DEPOSED_LEADER, "stale", 0),
         (ack_before_fsync, OUTAGE, "lost", 0),
         (drop_watch_deletes, {}, "watch", 0),
         (read_previous_revision, {}, "linearizability", 0),
@@ -158,7 +163,7 @@ def test_short_fault_run_detects_injected_bug(bug, config, kind, first):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("config", [{}, OUTAGE, NEW_DISK, PAUSE, RETRIES])
+@pytest.mark.parametrize("config", [{}, OUTAGE, NEW_DISK, DEPOSED_LEADER, RETRIES])
 def test_no_violation_without_injected_bug(config):
     assert fault_run(1, replace(QUICK, **config)).violations == []
 
