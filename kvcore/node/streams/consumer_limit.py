@@ -41,32 +41,39 @@ class ConsumerLimit:
         self._consumers = consumers
         self._stream = consumers.stream
         self._has_subscriber = has_subscriber
-        # The values are the creations that have not been applied yet.
-        self._by_name: dict[str, CreateConsumer | None] = dict.fromkeys(self._stream.consumers)
+        self._creations: dict[str, CreateConsumer] = {}
+        self._deletions: set[str] = set()  # of consumers that exist now
         for proposal in proposals:
-            if isinstance(proposal, CreateConsumer):
-                self._by_name.setdefault(proposal.name, proposal)
+            if isinstance(proposal, CreateConsumer) and not self._will_exist(proposal.name):
+                self._creations[proposal.name] = proposal
             elif isinstance(proposal, DeleteConsumer):
-                self._by_name.pop(proposal.name, None)
+                self._creations.pop(proposal.name, None)
+                if proposal.name in self._stream.consumers:
+                    self._deletions.add(proposal.name)
+
+    def _will_exist(self, name: str) -> bool:
+        is_kept = name in self._stream.consumers and name not in self._deletions
+        return is_kept or name in self._creations
 
     def plan_admission(self, command: CreateConsumer, now: Nanos) -> list[str] | None:
         """Return the consumers to delete first, or None if the default limit rejects a creation."""
         is_explicit = self._stream.config.max_consumers > 0
         limit = self._stream.config.max_consumers if is_explicit else limits.DEFAULT_CONSUMERS_COUNT
-        excess = len(self._by_name) + 1 - limit
-        if excess <= 0 or command.action == "update" or command.name in self._by_name:
+        count = len(self._stream.consumers) - len(self._deletions) + len(self._creations)
+        excess = count + 1 - limit
+        if excess <= 0 or command.action == "update" or self._will_exist(command.name):
             return []
         watches = [
             watch
             for watch in self._consumers.list_ordered()
-            if self._by_name.get(watch.name, command) is None
+            if watch.name in self._stream.consumers and watch.name not in self._deletions
         ]
         is_restart = self._is_restart(command)
         candidates = self._iter_unneeded(watches) if is_restart else self._iter_left(watches, now)
         evicted = list(islice(candidates, excess))
         if is_explicit:
             return evicted
-        if len(self._by_name) - len(evicted) >= limits.DEFAULT_CONSUMERS_HARD_COUNT:
+        if count - len(evicted) >= limits.DEFAULT_CONSUMERS_HARD_COUNT:
             return None
         return evicted if is_restart or self._count_leftovers(watches, now) >= excess else None
 
@@ -98,7 +105,7 @@ class ConsumerLimit:
         watches = sorted(watches, key=lambda watch: (not watch.has_sent_gap, watch.last_seen_at))
         yield from (watch.name for watch in watches if not self._is_subscribed(watch))
         # The restarts that a client sends during an outage arrive together.
-        for command in filter(None, self._by_name.values()):
+        for command in self._creations.values():
             subject = _decode(command.config_json).deliver_subject
             if self._is_restart(command) and not self._has_subscriber(subject):
                 yield command.name
