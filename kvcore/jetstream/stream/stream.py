@@ -15,7 +15,6 @@ the index, the counts, the message IDs and the expiry times.
 """
 
 from collections.abc import Iterable, Sequence
-from itertools import chain
 from typing import TypeAlias, assert_never
 
 from msgspec import Struct
@@ -277,10 +276,14 @@ class Stream:
 
     def precheck(self, command: Publish, proposals: Iterable[object]) -> ApiError | None:
         """Return the error that nats-server's leader sends instead of proposing a message."""
-        writes = chain([command], (each for each in proposals if isinstance(each, Publish)))
-        if self._transform is not None:
-            writes = chain(replace(w, subject=self._transform_subject(w.subject)) for w in writes)
-        return precheck.check(self.config, self.messages, self._recent_ids, next(writes), writes)
+        write = self._transform_write(command)
+        uncommitted = (self._transform_write(p) for p in proposals if isinstance(p, Publish))
+        return precheck.check(self.config, self.messages, self._recent_ids, write, uncommitted)
+
+    def _transform_write(self, command: Publish) -> Publish:
+        if self._transform is None:
+            return command
+        return replace(command, subject=self._transform_subject(command.subject))
 
     def _publish(self, command: Publish) -> Outcome:
         if self._transform is not None:
