@@ -50,7 +50,7 @@ class OrderedConsumer(Consumer):
 
     def _start_search(self, creation_seq: int) -> Iterator[Sequence[int]]:
         search = super()._start_search(creation_seq)
-        if self.config.is_restart:
+        if self.config.is_watch_restart:
             return self._shared_search.walk(self.config.filters, self._scanned_seq + 1)
         return search
 
@@ -84,7 +84,7 @@ class OrderedConsumer(Consumer):
 
     def may_be_left_over(self, now: Nanos) -> bool:
         """Return whether a fault could explain why the consumer has no subscriber."""
-        if self._is_disrupted or self.config.is_restart or self.is_obsolete:
+        if self._is_disrupted or self.config.is_watch_restart or self.is_obsolete:
             return True
         return not self._was_subscribed and self.is_overdue(now)  # the create request timed out
 

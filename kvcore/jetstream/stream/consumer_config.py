@@ -88,7 +88,7 @@ class ConsumerConfig(StrictStruct):
         return self.flow_control and self.max_deliver == 1 and not self.deliver_group
 
     @property
-    def is_restart(self) -> bool:
+    def is_watch_restart(self) -> bool:
         """Whether these are the settings with which clients replace an ordered push consumer."""
         return self.is_ordered and self.deliver_policy == "by_start_sequence"
 

@@ -68,8 +68,10 @@ class ConsumerLimit:
             for watch in self._consumers.list_ordered()
             if watch.name in self._stream.consumers and watch.name not in self._deletions
         ]
-        is_restart = self._is_restart(command)
-        candidates = self._iter_unneeded(watches) if is_restart else self._iter_left(watches, now)
+        is_restart = self._is_watch_restart(command)
+        candidates = (
+            self._iter_replaceable(watches) if is_restart else self._iter_evictable(watches, now)
+        )
         evicted = list(islice(candidates, excess))
         if is_explicit:
             return evicted
@@ -77,12 +79,12 @@ class ConsumerLimit:
             return None
         return evicted if is_restart or self._count_leftovers(watches, now) >= excess else None
 
-    def _is_restart(self, command: CreateConsumer) -> bool:
+    def _is_watch_restart(self, command: CreateConsumer) -> bool:
         config = _decode(command.config_json)
         is_tracked = command.tracks_progress or consumer_state.is_tracked(
             config, self._stream.config
         )
-        return config.is_restart and not is_tracked
+        return config.is_watch_restart and not is_tracked
 
     def _is_subscribed(self, watch: OrderedConsumer) -> bool:
         return self._has_subscriber(watch.config.deliver_subject)
@@ -93,21 +95,23 @@ class ConsumerLimit:
             for watch in watches
         )
 
-    def _iter_left(self, watches: list[OrderedConsumer], now: Nanos) -> Iterator[str]:
+    def _iter_evictable(self, watches: list[OrderedConsumer], now: Nanos) -> Iterator[str]:
         """Iterate over the leftovers whose clients are not expected to return."""
         for watch in watches:
-            is_left = watch.has_sent_gap or (watch.may_be_left_over(now) and watch.is_overdue(now))
-            if is_left and not self._is_subscribed(watch):
+            is_evictable = watch.has_sent_gap or (
+                watch.may_be_left_over(now) and watch.is_overdue(now)
+            )
+            if is_evictable and not self._is_subscribed(watch):
                 yield watch.name
 
-    def _iter_unneeded(self, watches: list[OrderedConsumer]) -> Iterator[str]:
+    def _iter_replaceable(self, watches: list[OrderedConsumer]) -> Iterator[str]:
         """Iterate over the consumers that a restart may replace, the most certain first."""
         watches = sorted(watches, key=lambda watch: (not watch.has_sent_gap, watch.last_seen_at))
         yield from (watch.name for watch in watches if not self._is_subscribed(watch))
         # The restarts that a client sends during an outage arrive together.
         for command in self._creations.values():
             subject = _decode(command.config_json).deliver_subject
-            if self._is_restart(command) and not self._has_subscriber(subject):
+            if self._is_watch_restart(command) and not self._has_subscriber(subject):
                 yield command.name
         # The subscriber is the client's old connection, which takes minutes to time out.
         for watch in watches:

@@ -329,10 +329,10 @@ class StreamReplica:
     def _admit_consumer(self, command: CreateConsumer) -> bool:
         """Free a place for a consumer if necessary, and return whether to propose its creation."""
         limit = ConsumerLimit(self.consumers, self.group.proposals, self._broker.has_literal_client)
-        leftovers = limit.plan_admission(command, self._clock.now)
-        for name in leftovers or ():
+        evicted = limit.plan_admission(command, self._clock.now)
+        for name in evicted or ():
             self.propose(DeleteConsumer(name, "", 0))
-        return leftovers is not None
+        return evicted is not None
 
     def _append(self, command: StreamCommand) -> int:
         try:
