@@ -129,7 +129,8 @@ COMMIT_SAMPLE_NS: Nanos = 100 * MILLISECOND_NS  # the precision with which that 
 NATS_HEARTBEAT_NS: Nanos = SECOND_NS  # `--timers nats`
 NATS_ELECTION_MIN_NS: Nanos = 4 * SECOND_NS
 NATS_ELECTION_MAX_NS: Nanos = 9 * SECOND_NS
-NATS_LIVE_HEARTBEATS_COUNT = 2  # of silence until a replica gets no new watch; nats-server waits 3
+# A replica that misses this many heartbeats gets no new watch. nats-server waits for three.
+NATS_LIVE_HEARTBEATS_COUNT = 2
 PEER_FRAME_BYTES = 8 * MIB  # the largest frame that a peer may send
 CLUSTER_PAYLOAD_BYTES = PEER_FRAME_BYTES - MIB  # the largest payload in a cluster
 PEER_INTEREST_COUNT = 1_000_000  # subjects that one peer may subscribe to
