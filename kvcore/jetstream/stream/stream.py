@@ -286,8 +286,7 @@ class Stream:
         return replace(command, subject=self._transform_subject(command.subject))
 
     def _publish(self, command: Publish) -> Outcome:
-        if self._transform is not None:
-            command = replace(command, subject=self._transform_subject(command.subject))
+        command = self._transform_write(command)
         block = command.header
         headers = publish_headers.NO_HEADERS
         if block is not None and b"\r\nNats-" in block:
