@@ -37,6 +37,12 @@ class TimelineCall(FrozenStruct):
     problem: str = ""  # such as a stale read
     reply_label: str = ""
     is_in_flight: bool = False  # its request or reply is still on the way, rather than lost
+    gave_up: float | None = None  # when the client timed out; it ignores a reply after that
+
+    @property
+    def finished(self) -> float | None:
+        """When the client stopped waiting, or None if it hasn't."""
+        return self.end if self.gave_up is None else self.gave_up
 
     @property
     def text(self) -> str:
@@ -139,7 +145,7 @@ class Timeline(FrozenStruct):
         """The time of the last event, in ms."""
         times: list[float | None] = [self.min_span, *(band.end for band in self.bands)]
         for call in self.operations:
-            times += [call.start, call.reached, call.answered, call.end]
+            times += [call.start, call.reached, call.answered, call.end, call.gave_up]
         for message in self.messages:
             times += [message.sent, message.arrived]
         for leadership in self.leader_terms:
@@ -205,7 +211,7 @@ def space_time_diagram(
 
 def _draw_bars(drawing: SpaceTimeCanvas, timeline: Timeline, lane: str) -> None:
     bars: list[tuple[float, float | None, str, str, str]] = [
-        (call.start, call.end, call.label, call.outcome, call.problem)
+        (call.start, call.finished, call.label, call.outcome, call.problem)
         for call in timeline.operations
         if call.client == lane
     ]
@@ -281,7 +287,7 @@ def _sort_by_arrival(operations: Sequence[TimelineCall]) -> list[TimelineCall]:
 
 
 def _build_call_table(operations: Sequence[TimelineCall], bands: Sequence[Band]) -> Table:
-    columns = ("client", "operation", "sent", "at the server", "replied", "received", "outcome")
+    columns = ("client", "operation", "sent", "at the server", "replied", "until", "outcome")
     rows: list[tuple[str, ...]] = [
         (
             call.client,
@@ -289,7 +295,7 @@ def _build_call_table(operations: Sequence[TimelineCall], bands: Sequence[Band])
             _format_ms(call.start),
             _format_ms(call.reached),
             _format_ms(call.answered),
-            _format_ms(call.end),
+            _format_ms(call.finished),
             call.outcome,
         )
         for call in _sort_by_arrival(operations)
@@ -313,7 +319,7 @@ def _build_event_table(timeline: Timeline) -> Table:
     """Tabulate all events of a timeline by start time."""
     rows: list[tuple[float, tuple[str, ...]]] = []
     for call in timeline.operations:
-        cells = (call.client, call.text, call.server, _format_ms(call.end), call.outcome)
+        cells = (call.client, call.text, call.server, _format_ms(call.finished), call.outcome)
         rows.append((call.start, cells))
     for message in timeline.messages:
         label = message.label or ("a reply" if message.is_reply else "a message")

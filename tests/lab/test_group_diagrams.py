@@ -81,7 +81,7 @@ def test_timeline_has_partition_leaders_and_write_outcomes(partition_run, timeli
     assert (partition_run.first, partition_run.left, partition_run.right) == (1, "unknown", 2)
     assert [(each.label, each.outcome) for each in timeline.operations] == [
         ("put 1 → rev 1", "ok"),
-        ("put 2 ? no reply", "unknown"),
+        ("put 2 ? timed out", "unknown"),
         ("put 3 → rev 2", "ok"),
         ("put 4 → rev 3", "ok"),
     ]

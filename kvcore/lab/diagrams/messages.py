@@ -105,6 +105,7 @@ class _Call(FrozenStruct):
     request: KeyRequest
     reply: KeyReply
     is_in_flight: bool
+    gave_up: Nanos | None
 
     @property
     def revision(self) -> int:
@@ -115,7 +116,8 @@ class _Call(FrozenStruct):
         return self.request.op != "get" and self.reply.outcome == "ok"
 
     def precedes(self, other: "_Call") -> bool:
-        return self.exchange.received is not None and self.exchange.received <= other.exchange.sent
+        received = self.exchange.received
+        return self.gave_up is None and received is not None and received <= other.exchange.sent
 
 
 def _find_calls(simulation: Simulation, bucket: str, start: Nanos, end: Nanos) -> Iterator[_Call]:
@@ -128,13 +130,25 @@ def _find_calls(simulation: Simulation, bucket: str, start: Nanos, end: Nanos) -
             steps = ("arrived", "answered", "received")
             later = {step: None for step in steps if (getattr(exchange, step) or 0) > end}
             seen, reply = replace(exchange, **later), KeyReply("unknown")
-            if seen.received is not None:
+            gave_up = simulation.loop.network.traffic.find_timeout(exchange)
+            if gave_up is not None and gave_up > end:
+                gave_up = None
+            if seen.received is not None and gave_up is None:
                 reply = parse_reply(seen.answer_headers, seen.answer)
-            yield _Call(seen, request, reply, is_in_flight=bool(later))
+            yield _Call(seen, request, reply, bool(later), gave_up)
 
 
 def _annotate(call: _Call, calls: Sequence[_Call], origin: Nanos) -> TimelineCall:
     placed = place_call(call.exchange, origin)
+    if call.gave_up is not None:
+        return replace(
+            placed,
+            label=f"{describe(replace(call.exchange, received=None)).label} timed out",
+            outcome="unknown",
+            reply_label="late reply",
+            is_in_flight=call.is_in_flight,
+            gave_up=max(placed.start, (call.gave_up - origin) / MILLISECOND_NS),
+        )
     waiting = "no reply yet" if call.is_in_flight else "no reply"
     return replace(
         placed,
