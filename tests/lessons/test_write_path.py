@@ -19,3 +19,38 @@ def test_counts_writes_since_the_last_fsync(sync, cached):
 
     rows = run_isolated(draw, seed=1, sync=sync).table.rows
     assert [int(row[2]) for row in rows] == [0, cached, 5 - cached]
+
+
+@pytest.mark.parametrize("sync", ["always", "interval"])
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_memory_bucket_is_in_process_memory(sync, replicas):
+    async def draw(cluster):
+        js = (await cluster.connect()).jetstream()
+        kv = await js.create_key_value(bucket="b", storage="memory", replicas=replicas)
+        for _ in range(5):
+            await kv.put("a", b"1")
+            await asyncio.sleep(0.1)
+        return draw_write_path(cluster, "b", "n1")
+
+    picture = run_isolated(draw, seed=1, servers=replicas, sync=sync)
+    assert [int(row[2]) for row in picture.table.rows] == [5, 0, 0]
+    assert "kill -9 loses 5 entries" in picture.svg
+
+
+@pytest.mark.parametrize("storage", ["file", "memory"])
+def test_omits_writes_that_a_power_cut_lost(storage):
+    async def draw(cluster):
+        js = (await cluster.connect()).jetstream()
+        kv = await js.create_key_value(bucket="b", storage=storage)
+        for _ in range(20):
+            await kv.put("a", b"1")
+        await cluster.power_cut("n1")
+        with pytest.raises(ValueError, match="n1 has no running replica of 'b'"):
+            draw_write_path(cluster, "b", "n1")
+        await cluster.restart("n1")
+        info = await (await cluster.connect()).jetstream().stream_info("KV_b")
+        return info.state.last_seq, draw_write_path(cluster, "b", "n1")
+
+    kept, picture = run_isolated(draw, seed=2, sync="never")
+    assert kept < 20
+    assert sum(int(row[2]) for row in picture.table.rows) == kept
