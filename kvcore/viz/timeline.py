@@ -103,6 +103,25 @@ def add_fsyncs(
     return replace(timeline, disk_writes=tuple(writes), marks=tuple(marks))
 
 
+def add_forwarded(
+    timeline: Timeline,
+    records: Iterable[Trace],
+    since: Nanos,
+    until: Nanos,
+    *,
+    requests: Mapping[str, str],
+    replies: Mapping[str, str],
+) -> Timeline:
+    """Add the client messages that servers passed on. Both mappings give labels by subject."""
+    to_ms, arrows = _TimeWindow(since, until).to_ms, list(timeline.messages)
+    for message in read_messages(record for record in records if since <= record.time <= until):
+        subject = str(message.fields["subject"]) if message.fields.get("frame") == "message" else ""
+        if label := requests.get(subject) or replies.get(subject):
+            arrow = _build_arrow(message, "", to_ms)
+            arrows.append(replace(arrow, label=label, is_reply=subject in replies))
+    return replace(timeline, messages=tuple(arrows))
+
+
 def _describe_omitted(sent: Sequence[TracedMessage]) -> str:
     count = sum(message.is_heartbeat and message.rpc not in _REPLY_RPCS for message in sent)
     return f"Not drawn: {count} heartbeat{'s' * (count > 1)}." if count else ""

@@ -22,7 +22,7 @@ from kvcore.sim.tracing.kv_protocol import (
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.spacetime import Timeline, TimelineCall, space_time_diagram
-from kvcore.viz.timeline import add_fsyncs, timeline_of
+from kvcore.viz.timeline import add_forwarded, add_fsyncs, timeline_of
 
 
 def timeline(
@@ -43,7 +43,7 @@ def timeline(
         cluster: A simulated cluster. Label its clients with `cluster.connect(name="ann")`.
         bucket: The bucket's name.
         since: The start, in seconds, from `cluster.time()`.
-        until: The end; by default, now.
+        until: The end of the time axis. By default, it ends with the last event so far.
         title: The heading.
         messages: Draw the messages between servers, except heartbeats. Over a long time they
             overlap.
@@ -64,6 +64,8 @@ def timeline(
     if end < start:
         raise ValueError(f"until={until} is earlier than since={since}.")
     events = collect_timeline(simulated.simulation, bucket, start, end)
+    if until is not None:
+        events = replace(events, min_span=(end - start) / MILLISECOND_NS)
     if fsyncs:
         events = add_fsyncs(events, simulated.simulation.records, group_name(bucket), start, end)
     if not messages:
@@ -83,6 +85,12 @@ def collect_timeline(simulation: Simulation, bucket: str, start: Nanos, end: Nan
         until=end,
         operations=sorted(operations, key=lambda call: call.client),
     )
+    if gets := [call for call in calls if call.request.op == "get"]:
+        requests = {get.exchange.subject: "forwarded get" for get in gets}
+        replies = {get.exchange.reply_to: "reply" for get in gets}
+        events = add_forwarded(
+            events, simulation.records, start, end, requests=requests, replies=replies
+        )
     if any(call.end is None for call in operations):
         events = replace(events, min_span=(end - start) / MILLISECOND_NS)
     return replace(events, lanes=_order_lanes(events, tuple(simulation.hosts)))
