@@ -134,3 +134,13 @@ def test_three_stages_of_figure_8_fit_on_one_screen():
     picture = log_stages(dict.fromkeys(("one", "two", "three"), group))
     assert {"one", "two", "three", "x=1"} <= read_labels(picture)
     assert float(ET.fromstring(picture.svg).get("height")) < 560
+
+
+def test_marks_votes_only_while_the_election_is_undecided():
+    group = RaftHarness("abc")
+    group.expire_leases()
+    group.start_election("a")
+    group.deliver("a", "b")
+    assert logs(group).svg.count("● votes for a") == 2
+    group.deliver("b", "a")
+    assert "votes for" not in logs(group).svg

@@ -107,9 +107,19 @@ def _read_harness(group: RaftHarness) -> list[ServerLog]:
             convert_state(group.state(name)),
             truncated=tuple(LogEntry(e.index, e.term, _label(e)) for e in group.truncated[name]),
             down=name not in group.running,
+            vote=_find_pending_vote(group, name),
         )
         for name in sorted(group.names)
     ]
+
+
+def _find_pending_vote(group: RaftHarness, name: str) -> str:
+    """Return whom a running server voted for, if that server still campaigns in the same term."""
+    hard = group.state(name).hard
+    if name not in group.running or hard.voted_for not in group.running:
+        return ""
+    candidate = group[hard.voted_for]
+    return hard.voted_for if (candidate.role, candidate.term) == (Role.CANDIDATE, hard.term) else ""
 
 
 def _label(entry: Entry) -> str:
