@@ -14,6 +14,7 @@ from kvcore.structs import FrozenStruct
 from kvcore.viz.palette import format_html_rules
 
 WIDGET_VIEW = "application/vnd.jupyter.widget-view+json"
+_CONTROL_WIDTH = "420px"  # two fit side by side on a small laptop
 _STILL_NOTE = '<p class="kv-still-note"><i>Run this cell again to use the widget.</i></p>'
 
 
@@ -103,7 +104,8 @@ def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
     """Display a widget, and save a still of it for when the notebook is reopened.
 
     Args:
-        widget: Any widget. The still of an `ipywidgets.interactive` is its latest `show_plot`.
+        widget: Any widget. The still of an `ipywidgets.interactive` is its latest picture, and
+            its controls are laid out in a row, with their whole labels.
         html: The still. It is shown with a note to run the cell again.
         text: The still for viewers that cannot render HTML.
 
@@ -113,10 +115,12 @@ def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
     import ipywidgets
     from IPython.display import display
 
+    if isinstance(widget, ipywidgets.interactive):
+        _arrange_controls(widget)
     display(_bundle_view(widget), raw=True)
     still = WidgetStill(display(_bundle_still(html, text), raw=True, display_id=True))
     if isinstance(widget, ipywidgets.interactive):
-        widget.out.observe(lambda change: still.update(_extract_plots(change.new)), "outputs")
+        widget.out.observe(lambda change: still.update(_extract_pictures(change.new)), "outputs")
     return still
 
 
@@ -125,6 +129,16 @@ def show_html(html: str, text: str) -> None:
     from IPython.display import display
 
     display({"text/html": html, "text/plain": text}, raw=True)
+
+
+def _arrange_controls(interactive: Any) -> None:
+    """By default, ipywidgets stacks the controls and cuts each label off after a word or two."""
+    interactive.layout.flex_flow = interactive.layout.flex_flow or "row wrap"
+    interactive.out.layout.width = interactive.out.layout.width or "100%"
+    for control in interactive.children:
+        if hasattr(getattr(control, "style", None), "description_width"):
+            control.style.description_width = control.style.description_width or "initial"
+            control.layout.width = control.layout.width or _CONTROL_WIDTH
 
 
 def _bundle_view(widget: Any) -> dict[str, object]:
@@ -142,10 +156,12 @@ def _read_still_css() -> str:
     return " ".join(re.sub(r"/\*.*?\*/", "", css, flags=re.DOTALL).split())
 
 
-def _extract_plots(outputs: tuple[dict[str, Any], ...]) -> str:
+def _extract_pictures(outputs: tuple[dict[str, Any], ...]) -> str:
     bundles = (output.get("data", {}) for output in outputs)
     # The Markdown form of a `show_plot` figure is an <img> element.
-    return "".join(data.get("text/markdown", "") for data in bundles if "image/png" in data)
+    return "".join(
+        data.get("text/markdown" if "image/png" in data else "text/html", "") for data in bundles
+    )
 
 
 def _display(picture: Picture) -> None:

@@ -16,13 +16,19 @@ predict("{}", "Is <a> stored?", ["yes", "no", "only if it is " + "very " * 60 + 
 OTHER_WIDGETS = """
 import ipywidgets
 from kvcore.lab import Cluster, player, show_widget
+from kvcore.viz import disk_layers
 from kvcore.viz.plots import display_png
 
 cluster = Cluster.sim(servers=3, seed=1)
 js = (await cluster.connect()).jetstream()
 await (await js.create_key_value(bucket="b", replicas=3)).put("a", b"1")
 display(player(cluster))
-show_widget(ipywidgets.interactive(lambda size=1: display_png("", f"size {size}")))
+
+def draw(size=1):
+    display_png("", f"size {size}")
+    display(disk_layers(buffered=size, cached=0, stored=0, alt=f"diagram {size}"))
+
+show_widget(ipywidgets.interactive(draw))
 ipywidgets.Button(description="my own")
 """
 
@@ -95,7 +101,7 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     page.locator("[data-state=saved]").wait_for()
     lab.run(OTHER_WIDGETS)
     page.locator(".widget-interact").get_by_role("slider").press("ArrowRight")
-    page.locator(".kv-still").get_by_alt_text("size 2").wait_for(state="attached")
+    page.locator(".kv-still").get_by_alt_text("diagram 2").wait_for(state="attached")
     page.locator(".kv-still:visible").first.wait_for(state="detached")
     lab.js("await lesson.context.save();")
 
@@ -114,6 +120,7 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     assert prediction.locator("li strong").inner_text() == "no"
     assert player.get_by_role("img").is_visible()
     assert plot.get_by_alt_text("size 2").is_visible()
+    assert plot.get_by_alt_text("diagram 2").is_visible()
     assert not any(error.is_visible() for error in page.get_by_text(WIDGET_ERROR).all())
     assert lab.js("return lesson.model.getMetadata('widgets');") is None
     take_screenshots(lab, screenshots, f"reopened-after-{ending}")
