@@ -46,7 +46,7 @@ class Controls:
 
 @dataclass(frozen=True, slots=True)
 class Rerun:
-    """A slider that reruns an experiment and redraws its plot, after `button` if there is one."""
+    """Controls that rerun an experiment and redraw its picture, after `button` if there is one."""
 
     button: str = ""
 
@@ -90,14 +90,17 @@ LESSONS = {
     ),
     "01": Lesson(_predictions("01", "bytes", "shown")),
     "02": Lesson(_predictions("02", "revisions", "delete")),
-    "03": Lesson(_predictions("03", "put", "other", "second")),
-    "04": Lesson((_STEPS, *_predictions("04", "winner", "two"))),
+    "03": Lesson((*_predictions("03", "put"), Rerun(), *_predictions("03", "other", "second"))),
+    "04": Lesson((_STEPS, *_predictions("04", "winner", "two"), Rerun())),
     "05": Lesson(
         (
             *_predictions("05", "ack"),
             _STEPS,
             Rerun(),
-            *_predictions("05", "fast", "repair", "eight"),
+            *_predictions("05", "fast", "repair"),
+            Rerun(),
+            *_predictions("05", "eight"),
+            Rerun(),
         )
     ),
     "06": Lesson(
@@ -112,16 +115,18 @@ LESSONS = {
                 ),
                 Click(("isolate n1",), "partition", "n1 is up .*"),
             ),
+            Rerun(),
         ),
         again=("player(",),
     ),
-    "07": Lesson((*_predictions("07", "after"), Rerun(), *_predictions("07", "leader"))),
+    "07": Lesson((*_predictions("07", "after", "leader"), Rerun())),
     "08": Lesson(_predictions("08", "depth", "gone", "expiry")),
     "09": Lesson(_predictions("09", "first", "skip")),
     "10": Lesson(_predictions("10", "kill", "slow", "failover")),
     "11": Lesson(
         (
             *_predictions("11", "kill"),
+            Rerun(),
             Controls(
                 Click(("server n1", "power cut n1"), "without power", "n1 is without power\n"),
                 Click(("restart n1",), "leader", r"n1 up, [1-9]\d* lost\n", _LEFT),
@@ -132,7 +137,7 @@ LESSONS = {
     ),
     "12": Lesson(_predictions("12", "full", "old", "interest")),
     "13": Lesson((*_predictions("13", "unknown", "quiet"), _STEPS, *_predictions("13", "random"))),
-    "14": Lesson(_predictions("14", "late", "pause", "fence")),
+    "14": Lesson((*_predictions("14", "late", "pause", "fence"), Rerun())),
     "15": Lesson(_predictions("15", "empty", "order", "lost")),
     "16": Lesson(_predictions("16", "all", "purge", "alone")),
     "18": Lesson(_predictions("18", "failover", "minority", "batch")),

@@ -22,6 +22,12 @@ BROKEN = re.compile(
     "model not found|Error (displaying|creating) widget|Loading widget", re.IGNORECASE
 )
 DONE = "==="
+LAPTOP_NOTEBOOK_PX = 560  # what a browser's and JupyterLab's bars leave of 768
+MEASURE_CONTROLS = """node => [...node.querySelectorAll('.widget-inline-hbox')].map(control => ({
+    left: control.offsetLeft,
+    top: control.offsetTop,
+    isLabelCut: [...control.querySelectorAll('label')].some(l => l.scrollWidth > l.clientWidth),
+}))"""
 
 
 def list_runs():
@@ -36,7 +42,8 @@ def list_runs():
 
 
 @pytest.mark.parametrize(("notebook", "themes"), list(list_runs()))
-def test_lesson_runs_and_widgets_work(notebook, themes, lab, screenshots):
+def test_lesson_runs_and_widgets_work(notebook, themes, laptop, screenshots):
+    lab = laptop
     require_for(notebook)
     name = number(notebook)
     row = LESSONS.get(name)
@@ -87,7 +94,7 @@ def operate_widgets(lab, widgets, places, theme):
                 expected.append((" ".join(click.press), click.says))
                 code.append(click.code)
             case Rerun(button):
-                rerun(place, button)
+                rerun(place, button) if button else move_controls(place)
                 continue
             case _:
                 assert_never(widget)
@@ -99,20 +106,40 @@ def operate_widgets(lab, widgets, places, theme):
 
 
 def rerun(place, button):
-    """Move the first slider by keyboard, and wait for a different plot."""
+    """Move the first slider by keyboard, press the button, and wait for a different plot."""
     from playwright.sync_api import expect
 
     plot = place.locator("img")
-    before = plot.get_attribute("src") if plot.count() or not button else ""
+    before = plot.get_attribute("src") if plot.count() else ""
     place.get_by_role("slider").first.press("ArrowRight")
-    if button:
-        place.get_by_role("button", name=button).click()
+    place.get_by_role("button", name=button).click()
     expect(plot).not_to_have_attribute("src", before, timeout=1000 * PAGE_S)
-    if button:
-        # The first plot pushes later widgets down, so a click during its layout would miss them.
-        expect(place.get_by_role("button", name=button)).to_be_enabled(timeout=1000 * PAGE_S)
-        plot.evaluate("image => image.decode()")
-        plot.hover()  # waits until its position is stable
+    # The first plot pushes later widgets down, so a click during its layout would miss them.
+    expect(place.get_by_role("button", name=button)).to_be_enabled(timeout=1000 * PAGE_S)
+    plot.evaluate("image => image.decode()")
+    plot.hover()  # waits until its position is stable
+
+
+def move_controls(place):
+    """Move each control by keyboard. The picture changes, and the controls stay where they are."""
+    from playwright.sync_api import expect
+
+    picture = place.locator("img")
+    place.evaluate("node => node.scrollIntoView({block: 'start'})")
+    for control in place.locator("[role=slider], [type=checkbox], [type=radio]:checked").all():
+        before, layout = picture.get_attribute("src"), place.evaluate(MEASURE_CONTROLS)
+        control.press(choose_key(control))
+        expect(picture).not_to_have_attribute("src", before, timeout=1000 * PAGE_S)
+        picture.evaluate("image => image.decode()")
+        assert place.evaluate(MEASURE_CONTROLS) == layout
+        assert not any(box["isLabelCut"] for box in layout)
+        assert place.bounding_box()["height"] <= LAPTOP_NOTEBOOK_PX
+
+
+def choose_key(control):
+    if value := control.get_attribute("aria-valuenow"):
+        return "ArrowLeft" if value == control.get_attribute("aria-valuemax") else "ArrowRight"
+    return "Space" if control.get_attribute("type") == "checkbox" else "ArrowDown"
 
 
 def perform_click(place, click: Click):

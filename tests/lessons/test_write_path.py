@@ -54,3 +54,18 @@ def test_omits_writes_that_a_power_cut_lost(storage):
     kept, picture = run_isolated(draw, seed=2, sync="never")
     assert kept < 20
     assert sum(int(row[2]) for row in picture.table.rows) == kept
+
+
+def test_draws_the_moment_before_a_power_cut():
+    async def draw(cluster):
+        kv = await (await cluster.connect()).jetstream().create_key_value(bucket="b")
+        for _ in range(20):
+            await kv.put("a", b"1")
+        failed = cluster.time()
+        await cluster.power_cut("n1")
+        await cluster.restart("n1")
+        return draw_write_path(cluster, "b", "n1", at=failed, title="Before")
+
+    picture = run_isolated(draw, seed=1, sync="interval")
+    assert picture.alt.startswith("Before: ")
+    assert [int(row[2]) for row in picture.table.rows] == [0, 20, 0]

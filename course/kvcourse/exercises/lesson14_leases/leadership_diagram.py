@@ -22,6 +22,7 @@ _FAULT_ENDS = {
     "received SIGTERM": ("restarted",),
 }
 _WRITE_MARKS = {"write accepted": ("●", "client"), "write rejected": ("✗", "lost")}
+_TITLE = "Who believed that it was the leader?"
 _LEFT, _RIGHT, _TOP, _LANE_HEIGHT = 56, WIDTH - 20, 50, 68
 
 
@@ -78,7 +79,24 @@ def _close_span(run: ScenarioResult, index: int, endings: Sequence[str], label: 
     return Span(first.source, first.time, next(ends, run.seconds + 0.1), label)
 
 
-def draw_leadership(run: ScenarioResult, lease_events: Sequence[TimelineEntry] = ()) -> Picture:
+def describe_takeover(run: ScenarioResult) -> str:
+    """Return whether a process took over, and what became of the old leader's first stale write."""
+    tenures = find_tenures(run)
+    if len(tenures) < 2:
+        return "No takeover"
+    successor = tenures[1].process
+    writes = [entry for entry in run.timeline if entry.text in _WRITE_MARKS]
+    stale = next((write for write in writes if _is_stale(write, tenures)), None)
+    if stale is None:
+        return f"{successor} takes over, and there is no stale write"
+    is_first = all(write.source != successor for write in writes[: writes.index(stale)])
+    order, fate = "before" if is_first else "after", stale.text.removeprefix("write ")
+    return f"{successor} takes over. A stale write is {fate} {order} {successor} has written"
+
+
+def draw_leadership(
+    run: ScenarioResult, lease_events: Sequence[TimelineEntry] = (), *, title: str = ""
+) -> Picture:
     """Draw each process's tenures, faults, writes and lease events, and any faulty servers."""
     starts = [entry for entry in run.timeline if entry.kind == "process"]
     tenures, overlaps = find_tenures(run), find_overlaps(run)
@@ -100,15 +118,14 @@ def draw_leadership(run: ScenarioResult, lease_events: Sequence[TimelineEntry] =
         chart.draw_write(write, is_stale=write in stale)
     for event in lease_events:
         chart.draw_lease_event(event)
-    title = "Who believed that it was the leader?"
     spans = sorted([*tenures, *faults, *overlaps, *gaps], key=lambda span: span.start)
     alt = " ".join(f"{s.process}: {s.label} from {s.start:.1f} to {s.end:.1f} s." for s in spans)
-    alt = alt or "No process started the job."
+    alt = f"{title}: " * bool(title) + (alt or "No process started the job.")
     alt += "".join(f" {e.source}: {e.text} at {e.time:.1f} s." for e in lease_events)
     alt += "".join(f" {e.source}: stale {e.text} at {e.time:.1f} s." for e in stale)
     legend = "   ".join(f"{mark} {text}" for text, (mark, _) in _WRITE_MARKS.items())
     lease_legend = f"◆ {RENEWED}" if lease_events else ""
-    svg = chart.render(title, alt, legend if writes else lease_legend)
+    svg = chart.render(title or _TITLE, alt, legend if writes else lease_legend)
     return Picture(svg, alt, _tabulate(spans, [*writes, *lease_events]))
 
 
@@ -179,7 +196,7 @@ class _LaneChart:
     def render(self, title: str, alt: str, legend: str) -> str:
         canvas, y = self._canvas, self._bottom
         canvas.text(8, 20, title, "big")
-        canvas.text(_RIGHT, 20, legend, "small", text_anchor="end")
+        canvas.text(_RIGHT, y + 36, legend, "small", text_anchor="end")
         for name, top in self._lanes.items():
             canvas.text(8, top + 33, name, "bold")
         canvas.line(_LEFT, y, _RIGHT, y, "line-edge")
@@ -188,4 +205,4 @@ class _LaneChart:
             x = self._to_x(seconds)
             canvas.line(x, y, x, y + 4, "line-edge")
             canvas.text(x, y + 17, f"{seconds} s", "small", text_anchor="middle")
-        return canvas.render(y + 26, title, alt)
+        return canvas.render(y + 44, title, alt)
