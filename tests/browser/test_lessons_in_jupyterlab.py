@@ -12,6 +12,7 @@ import pytest
 
 from kvcore.lessons import locate, notebooks, number
 from tests.browser.interactions import LESSONS, Click, Controls, Prediction, Rerun, has_own_controls
+from tests.browser.keyboard import move_controls
 from tests.support.require import choose_docker_marks, require_for
 from tests.support.wait import PAGE_S
 
@@ -22,12 +23,6 @@ BROKEN = re.compile(
     "model not found|Error (displaying|creating) widget|Loading widget", re.IGNORECASE
 )
 DONE = "==="
-LAPTOP_NOTEBOOK_PX = 560  # what a browser's and JupyterLab's bars leave of 768
-MEASURE_CONTROLS = """node => [...node.querySelectorAll('.widget-inline-hbox')].map(control => ({
-    left: control.offsetLeft,
-    top: control.offsetTop,
-    isLabelCut: [...control.querySelectorAll('label')].some(l => l.scrollWidth > l.clientWidth),
-}))"""
 
 
 def list_runs():
@@ -93,8 +88,11 @@ def operate_widgets(lab, widgets, places, theme):
                 perform_click(place, click)
                 expected.append((" ".join(click.press), click.says))
                 code.append(click.code)
+            case Rerun(""):
+                move_controls(place)
+                continue
             case Rerun(button):
-                rerun(place, button) if button else move_controls(place)
+                rerun(place, button)
                 continue
             case _:
                 assert_never(widget)
@@ -118,28 +116,6 @@ def rerun(place, button):
     expect(place.get_by_role("button", name=button)).to_be_enabled(timeout=1000 * PAGE_S)
     plot.evaluate("image => image.decode()")
     plot.hover()  # waits until its position is stable
-
-
-def move_controls(place):
-    """Move each control by keyboard. The picture changes, and the controls stay where they are."""
-    from playwright.sync_api import expect
-
-    picture = place.locator("img")
-    place.evaluate("node => node.scrollIntoView({block: 'start'})")
-    for control in place.locator("[role=slider], [type=checkbox], [type=radio]:checked").all():
-        before, layout = picture.get_attribute("src"), place.evaluate(MEASURE_CONTROLS)
-        control.press(choose_key(control))
-        expect(picture).not_to_have_attribute("src", before, timeout=1000 * PAGE_S)
-        picture.evaluate("image => image.decode()")
-        assert place.evaluate(MEASURE_CONTROLS) == layout
-        assert not any(box["isLabelCut"] for box in layout)
-        assert place.bounding_box()["height"] <= LAPTOP_NOTEBOOK_PX
-
-
-def choose_key(control):
-    if value := control.get_attribute("aria-valuenow"):
-        return "ArrowLeft" if value == control.get_attribute("aria-valuemax") else "ArrowRight"
-    return "Space" if control.get_attribute("type") == "checkbox" else "ArrowDown"
 
 
 def perform_click(place, click: Click):

@@ -9,6 +9,7 @@ import pytest
 import kvcore.lab
 import kvcore.testing
 from kvcore.lessons import find_lesson, lessons, locate, notebooks
+from tests.browser.keyboard import move_controls
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
 from tests.support.chromium import FLAGS
 from tests.support.jupyterlab import Lab
@@ -192,6 +193,31 @@ def test_a_notebook_runs_in_jupyterlite(site, page, notebook, record_property):
     lab.run_all()
     assert lab.errors() == []
     assert lab.run(EXPERIMENT) == "True\n"
+
+
+def sample_lessons_with_controls():
+    yield "07"
+    for lesson in ("03", "04", "05", "06", "11", "14"):
+        yield pytest.param(lesson, marks=pytest.mark.repeat)
+
+
+@pytest.mark.parametrize("lesson", list(sample_lessons_with_controls()))
+def test_controls_work_in_jupyterlite(site, page, lesson):
+    _, base = site
+    lab = open_lesson(page, f"{base}/live/lab/index.html?path=work/{locate(find_lesson(lesson))}")
+    for cell_id in find_analysis_cells(find_lesson(lesson)):
+        lab.js("cells.find(cell => cell.id === given).setSource('');", cell_id)
+    lab.js("for (const c of cells) if (c.source.startsWith('check(')) c.setSource('');")
+    lab.run(ASK_AFTER.format("inf"))
+    lab.run_all()
+    lab.run("cluster = Cluster.sim()")
+    page.get_by_role("slider", include_hidden=True).first.wait_for(state="attached")
+    controls = [place for place in lab.widgets() if place.locator(".widget-interact").count()]
+    assert controls
+    for place in controls:
+        move_controls(place)
+    assert lab.run("print((await cluster.connect()).is_connected)") == "True\n"
+    assert lab.errors() == []
 
 
 def test_plots_on_a_page_have_alt_text(site, page):
