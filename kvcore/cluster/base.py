@@ -15,7 +15,7 @@ from nats.errors import Error as NatsError
 
 from kvcore.cluster import buckets, replicas
 from kvcore.cluster.recording_client import OperationLog, OperationRow
-from kvcore.cluster.replicas import ReplicaStatus
+from kvcore.cluster.replicas import ReplicaStatus, fetch_replicas
 from kvcore.cluster.trace_rows import MessageRow, RaftStateRow
 from kvcore.frames import build_frame
 from kvcore.sim.errors import (
@@ -385,7 +385,7 @@ class BaseCluster(ABC):
         )
 
     async def entries(self, bucket: str) -> "pd.DataFrame":
-        """Return one row per message in a bucket's stream, oldest first. Works on every backend.
+        """Return one row per message in a bucket's stream, oldest first, as its leader has them.
 
         Returns:
             revision (int): The stream sequence number. Removed messages leave gaps.
@@ -397,13 +397,14 @@ class BaseCluster(ABC):
 
         Raises:
             ValueError: There is no such bucket.
-            nats.errors.Error: The bucket's leader does not answer.
+            NoLeaderError: The bucket has no leader, and elects none within two seconds.
 
         Example:
             >>> (await cluster.entries("flags")).groupby("key").revision.max()
         """
-        async with replicas.connect_briefly(self) as client:
-            rows = await buckets.read_entries(client.jetstream(), bucket, self._started)
+        rows = await replicas.ask_leader(
+            self, bucket, lambda nc: buckets.read_entries(nc.jetstream(), bucket, self._started)
+        )
         return build_frame(buckets.EntryRow, rows)
 
     # Available on some backends.
@@ -599,10 +600,14 @@ class BaseCluster(ABC):
     async def replicas(self, bucket: str) -> list[ReplicaStatus]:
         """Return the status of a bucket's replicas as its leader sees them, sorted by server.
 
+        Raises:
+            ValueError: There is no such bucket.
+            NoLeaderError: The bucket has no leader, and elects none within two seconds.
+
         Example:
             >>> [replica.lag for replica in await cluster.replicas("flags")]
         """
-        return await replicas.list_replicas(self, bucket)
+        return await replicas.ask_leader(self, bucket, lambda nc: fetch_replicas(nc, bucket))
 
     async def step_down(self, bucket: str, to: str = "") -> None:
         """Ask a bucket's leader to transfer leadership to `to`, or to any up-to-date follower.
@@ -650,14 +655,16 @@ class BaseCluster(ABC):
         Raises:
             ValueError: The mode or bucket is unknown, or the bucket does not allow direct gets.
             NotSupportedError: "leader" on nats-server, where any replica answers a direct get.
+            NoLeaderError: The bucket has no leader, and elects none within two seconds.
 
         Example:
             >>> await cluster.set_read_mode("flags", "any")
         """
         if mode == "leader" and self.backend.startswith("nats"):
             raise NotSupportedError("On nats-server, create the bucket with direct=False instead.")
-        async with replicas.connect_briefly(self) as client:
-            await buckets.set_read_mode(client.jetstream(), bucket, mode)
+        await replicas.ask_leader(
+            self, bucket, lambda nc: buckets.set_read_mode(nc.jetstream(), bucket, mode)
+        )
         await asyncio.sleep(_POLL_SECONDS)  # followers apply it after the next heartbeat
 
     def shell(self, command: str) -> None:

@@ -7,6 +7,7 @@ from nats.js.api import RawStreamMsg, StreamInfo
 from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
+from kvcore.cluster.replicas import NoLeaderError
 from kvcore.frames import decode_text
 from kvcore.node.streams.follower_reads import ANY, READS
 from kvcore.structs import FrozenStruct
@@ -73,8 +74,16 @@ async def set_read_mode(js: JetStreamContext, bucket: str, mode: str) -> None:
 
 
 async def fetch_stream_info(js: JetStreamContext, bucket: str) -> StreamInfo:
-    """Return the state of a bucket's stream. Raises ValueError if the bucket does not exist."""
+    """Return the state of a bucket's stream, as its leader reports it.
+
+    Raises:
+        ValueError: There is no such bucket.
+        NoLeaderError: A replica without a leader answered, whose state may be stale.
+    """
     try:
-        return await js.stream_info(f"KV_{bucket}")
+        info = await js.stream_info(f"KV_{bucket}")
     except NotFoundError:
         raise ValueError(f"There is no bucket {bucket!r}.") from None
+    if info.cluster is not None and not info.cluster.leader:
+        raise NoLeaderError(bucket)
+    return info

@@ -15,9 +15,8 @@ from nats import errors
 from nats.js import errors as js_errors
 
 from kvcore.cluster.recording_client import RecordingClient
-from kvcore.cluster.replicas import StreamNotFoundError
 
-EXPLAINED_ERRORS = (TypeError, ValueError, AttributeError, KeyError, StreamNotFoundError)
+EXPLAINED_ERRORS = (TypeError, ValueError, AttributeError, KeyError)
 _MISSING_AWAIT = "is a coroutine, which has not run. Is an `await` missing?"
 _NAME_IN_USE = 10058
 _TOO_FEW_SERVERS = (10005, 10074)  # no suitable peers; replicas on a standalone server
@@ -39,7 +38,7 @@ def explain_error(error: BaseException) -> str:
         return f"That value {_MISSING_AWAIT}"
     if isinstance(error, TypeError):
         return _explain_argument_type(error)
-    if isinstance(error, js_errors.BucketNotFoundError | StreamNotFoundError):
+    if isinstance(error, js_errors.BucketNotFoundError):
         buckets = _find_variables(error, "bucket")
         return f"The server reports no bucket {buckets[0]!r}." if buckets else ""
     return _explain_nats_error(error).strip()

@@ -27,6 +27,9 @@ class NoServers(BaseCluster):
     async def _connect(self, _options: dict[str, Any]) -> Client:
         raise NotSupportedError(BROWSER_LIMITATION)
 
+    async def leader(self, _bucket: str) -> str:
+        raise NotSupportedError(BROWSER_LIMITATION)
+
     def call(self, coroutine: Coroutine[Any, Any, object]) -> Any:
         """Discard the coroutine and raise NotSupportedError."""
         coroutine.close()

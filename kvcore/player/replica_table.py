@@ -13,7 +13,14 @@ from nats.errors import Error as NatsError
 from kvcore.cluster import NotSupportedError
 from kvcore.cluster.blocking import raise_interrupts
 from kvcore.cluster.remote import RealCluster
-from kvcore.cluster.replicas import INTERNAL_CLIENT, fetch_bucket_names, fetch_replicas
+from kvcore.cluster.replicas import (
+    INTERNAL_CLIENT,
+    NoLeaderError,
+    ReplicaStatus,
+    choose_leader,
+    fetch_bucket_names,
+    fetch_replicas,
+)
 from kvcore.sim.runtime.runner import outside_event_loop
 from kvcore.viz.figure import Table
 from kvcore.viz.palette import stylesheet
@@ -69,29 +76,37 @@ class _ReplicaQuery:
         self._error = "no server is running"
 
     async def ask_servers(self, urls: list[str]) -> None:
-        """Ask one server after another, since one on the minority side knows of no leader."""
+        """Ask every server, since one on the minority side reports a stale leader, or none."""
         for url in urls:
-            with self._record_error():
-                async with _connect(url, self._login) as client:
-                    await self._ask(client)
-            if self._has_names and all(self.states.values()):
-                return
+            if not self._has_names:
+                await self._fetch_names(url)
+        for bucket in self.states:
+            reports = await asyncio.gather(*(self._fetch_replicas(url, bucket) for url in urls))
+            leaders = [next((r.server for r in report if r.is_leader), "") for report in reports]
+            if leader := choose_leader(leaders):
+                report = reports[leaders.index(leader)]
+                self.states[bucket] = {replica.server: replica.state for replica in report}
+            elif any(leaders):
+                self._error = "the servers report different leaders"
 
-    async def _ask(self, client: Client) -> None:
-        if not self._has_names:
-            self.states = {name: {} for name in await fetch_bucket_names(client)}
-            self._has_names = True
-        for name in [name for name, replicas in self.states.items() if not replicas]:
-            with self._record_error():
-                replicas = await fetch_replicas(client, name)
-                if not any(replica.is_leader for replica in replicas):
-                    raise RuntimeError("it has no leader")
-                self.states[name] = {replica.server: replica.state for replica in replicas}
+    async def _fetch_names(self, url: str) -> None:
+        with self._record_error():
+            async with _connect(url, self._login) as client:
+                self.states = {name: {} for name in await fetch_bucket_names(client)}
+                self._has_names = True
+
+    async def _fetch_replicas(self, url: str, bucket: str) -> list[ReplicaStatus]:
+        with self._record_error():
+            async with _connect(url, self._login) as client:
+                return await fetch_replicas(client, bucket)
+        return []
 
     @contextmanager
     def _record_error(self) -> Iterator[None]:
         try:
             yield
+        except NoLeaderError:
+            self._error = "it has no leader"
         except (NatsError, OSError, RuntimeError) as error:
             self._error = str(error) or type(error).__name__
 

@@ -35,7 +35,7 @@ def last_line(reply):
         ("await kv.create('c', 5)", "TypeError", "must be bytes, not int"),
         ("await kv.get(5)", "TypeError", "must be a str, not int"),
         ("await js.key_value('c')", "BucketNotFoundError", "no bucket 'c'"),
-        ("await cluster.replicas('c')", "StreamNotFoundError", "no bucket 'c'"),
+        ("await cluster.replicas('c')", "ValueError", "no bucket 'c'"),
         ("await js.create_key_value(bucket='c', replicas=5)", "BadRequestError", "own server"),
         ("await js.create_key_value(bucket='b')", "BadRequestError", "another name"),
         ("await kv.get('c')", "KeyNotFoundError", "key not found"),

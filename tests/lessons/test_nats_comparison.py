@@ -18,6 +18,7 @@ from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.errors import APIError, BucketNotFoundError, NoKeysError, NoStreamResponseError
 
 from kvcore.cluster import Cluster, run_isolated
+from kvcore.cluster.replicas import NoLeaderError
 from kvcore.cluster.programs import free_ports
 from kvcore.cluster.remote import run_and_close
 from kvcourse.exercises.lesson18_real_nats.comparison import (
@@ -305,7 +306,10 @@ async def has_status(cluster, name, how):
 
 
 async def are_current(cluster):
-    return all(each.is_current for each in await cluster.replicas("b"))
+    try:
+        return all(each.is_current for each in await cluster.replicas("b"))
+    except NoLeaderError:
+        return False
 
 
 async def try_create_bucket(nc):

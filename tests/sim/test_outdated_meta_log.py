@@ -7,6 +7,7 @@ from nats.errors import NoRespondersError
 from nats.js.errors import NoStreamResponseError
 
 from kvcore.cluster import run_isolated
+from kvcore.cluster.replicas import NoLeaderError, fetch_replicas
 
 GET = "$JS.API.DIRECT.GET.KV_b.$KV.b.k"
 
@@ -71,7 +72,8 @@ def test_sole_voter_needs_a_meta_leader_only_once_after_a_restart(is_recovered):
         await cluster.restart("n1")
         with pytest.raises(NoRespondersError):
             await (await cluster.connect(server="n1")).request(GET)
-        assert await cluster.replicas("b") == [], "it must not be reported as the leader"
+        with pytest.raises(NoLeaderError):  # it must not report itself as the leader
+            await fetch_replicas(await cluster.connect(server="n1"), "b")
         if is_recovered:
             await cluster.recover("n1")
         else:

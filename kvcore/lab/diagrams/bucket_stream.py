@@ -3,13 +3,14 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
+from nats.aio.client import Client
 from nats.js.api import ConsumerInfo, StreamConfig
 from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.buckets import fetch_stream_info
-from kvcore.cluster.replicas import connect_briefly
+from kvcore.cluster.replicas import ask_leader
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.jetstream.stream.consumer_state import ConsumerState
 from kvcore.lab.diagrams.servers import require_cluster
@@ -20,6 +21,7 @@ from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, StripOperation, log_strip
 
 _OPERATIONS: Mapping[str, StripOperation] = {"DEL": "delete", "PURGE": "purge"}
+_Contents = tuple[list[StripEntry], StreamConfig | None, ConsumerInfo | None]
 
 
 class StreamPicture(Picture):
@@ -58,16 +60,21 @@ async def stream(
 
     Raises:
         ValueError: There is no such bucket or consumer.
+        NoLeaderError: The bucket has no leader, and elects none within two seconds.
 
     Example:
         >>> await stream(cluster, "flags")
     """
     require_cluster(cluster, "stream")
-    async with connect_briefly(cluster) as client:
+
+    async def read(client: Client) -> _Contents:
         js = client.jetstream()
         entries = await read_stream(js, bucket, sizes=sizes)
         config = (await fetch_stream_info(js, bucket)).config if previous else None
         info = await _fetch_consumer(js, bucket, consumer) if consumer else None
+        return entries, config, info
+
+    entries, config, info = await ask_leader(cluster, bucket, read)
     known = {entry.revision: entry for entry in previous}
     stored = [entry for entry in entries if entry.state != "removed"]
     deliveries = _classify_deliveries(cluster, bucket, info, stored) if info else {}

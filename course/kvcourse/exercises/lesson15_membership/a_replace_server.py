@@ -49,7 +49,7 @@ _REBOOT_SECONDS = 5.0
     ),
     wrong={
         "removes_first": "With two voters, the meta group tolerates no failure. Which step can come first?",
-        "wipes_too_early": "The old server still had one of only three replicas. A copy can take any amount of time. Is the new server in the list, and is it current? The list can also be empty.",
+        "wipes_too_early": "The old server still had one of only three replicas. A copy can take any amount of time. Is the new server in the list, and is it current?",
         "returns_too_early": "The operator will now start on the next server. How many replicas does the bucket have?",
         "gives_up": "The copy was still running. How long can a large bucket take, and what ends your loop?",
         "never_finishes": "What are you waiting for? A replica moves only after its server is removed, and a dead server never becomes current. Only `replicas` tells you that the copy is done.",
@@ -112,7 +112,7 @@ class _FaultyCluster(SimulatedCluster):
 
     async def replicas(self, bucket: str) -> list[ReplicaStatus]:
         await asyncio.sleep(_QUERY_SECONDS)
-        if self._is_frozen:
+        if self._is_frozen and self._last_report:
             return list(self._last_report)
         try:
             self._last_report = await super().replicas(bucket)
