@@ -18,9 +18,9 @@ from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.errors import APIError, BucketNotFoundError, NoKeysError, NoStreamResponseError
 
 from kvcore.cluster import Cluster, run_isolated
-from kvcore.cluster.replicas import NoLeaderError
 from kvcore.cluster.programs import free_ports
 from kvcore.cluster.remote import run_and_close
+from kvcore.cluster.replicas import NoLeaderError
 from kvcourse.exercises.lesson18_real_nats.comparison import (
     EXPECTATIONS,
     NATS_VERSION,

@@ -1,6 +1,7 @@
 """Draw a bucket's stream. It is read through the JetStream API, so this works on every backend."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 from nats.aio.client import Client
@@ -21,7 +22,6 @@ from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, StripOperation, log_strip
 
 _OPERATIONS: Mapping[str, StripOperation] = {"DEL": "delete", "PURGE": "purge"}
-_Contents = tuple[list[StripEntry], StreamConfig | None, ConsumerInfo | None]
 
 
 class StreamPicture(Picture):
@@ -66,16 +66,9 @@ async def stream(
         >>> await stream(cluster, "flags")
     """
     require_cluster(cluster, "stream")
-
-    async def read(client: Client) -> _Contents:
-        js = client.jetstream()
-        entries = await read_stream(js, bucket, sizes=sizes)
-        config = (await fetch_stream_info(js, bucket)).config if previous else None
-        info = await _fetch_consumer(js, bucket, consumer) if consumer else None
-        return entries, config, info
-
-    entries, config, info = await ask_leader(cluster, bucket, read)
     known = {entry.revision: entry for entry in previous}
+    query = partial(_fetch_all, bucket, consumer, sizes=sizes, needs_config=bool(known))
+    entries, config, info = await ask_leader(cluster, bucket, query)
     stored = [entry for entry in entries if entry.state != "removed"]
     deliveries = _classify_deliveries(cluster, bucket, info, stored) if info else {}
     for position, entry in enumerate(entries):
@@ -88,6 +81,15 @@ async def stream(
     lines = {**(marks or {}), **(_get_position(info) if info else {})}
     strip = log_strip(entries, marks=lines, title=title or f"Stream KV_{bucket}")
     return StreamPicture(strip.svg, strip.alt, strip.table, tuple(entries))
+
+
+async def _fetch_all(
+    bucket: str, consumer: str, client: Client, *, sizes: bool, needs_config: bool
+) -> tuple[list[StripEntry], StreamConfig | None, ConsumerInfo | None]:
+    js = client.jetstream()
+    entries = await read_stream(js, bucket, sizes=sizes)
+    config = (await fetch_stream_info(js, bucket)).config if needs_config else None
+    return entries, config, await _fetch_consumer(js, bucket, consumer) if consumer else None
 
 
 def _get_position(info: ConsumerInfo) -> dict[str, int]:
