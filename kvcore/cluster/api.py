@@ -20,7 +20,7 @@ One cluster is current at a time. Opening another closes it, and so does `close`
 
 import os
 import sys
-from typing import Any
+from typing import Any, Never
 
 from kvcore.cluster.base import BaseCluster
 from kvcore.cluster.no_servers import NoServers
@@ -45,17 +45,26 @@ class Cluster(BaseCluster):
     """
 
     @staticmethod
-    def open(servers: int = 1, seed: int = 1, *, stall_seconds: float | None = None) -> BaseCluster:
+    def open(
+        servers: int = 1, seed: int = 1, *, stall_seconds: float | None = None, **unsupported: Never
+    ) -> BaseCluster:
         """Open a cluster on the backend selected by KVCORE_BACKEND, by default the simulator.
 
-        `seed` and `stall_seconds` apply only to the simulator; see `sim`.
+        `seed` and `stall_seconds` apply only to the simulator. For its other options, such as
+        `sync` or `election_timeout`, use `Cluster.sim`.
 
         Raises:
+            TypeError: Another option was passed.
             ValueError: KVCORE_BACKEND names an unknown backend.
 
         Example:
             >>> cluster = Cluster.open(servers=3, seed=1)
         """
+        if unsupported:
+            raise TypeError(
+                "Cluster.open() takes servers, seed and stall_seconds, "
+                f"not {', '.join(unsupported)}. For the simulator's options, use Cluster.sim()."
+            )
         backend = get_backend_name()
         if backend == "sim":
             options = {} if stall_seconds is None else {"stall_seconds": stall_seconds}
@@ -130,6 +139,8 @@ class Cluster(BaseCluster):
         """Start servers in Docker containers, which are removed when this Python process exits.
 
         `image` is "kvcore", or "nats" for nats-server. A missing image is built or pulled first.
+        Each server's disk is a volume. `crash` is `docker kill`, `pause` is `docker pause`, and
+        `partition` moves containers to separate networks.
 
         Raises:
             NoEngineError: Docker is not reachable, or cannot run Linux containers.

@@ -103,6 +103,7 @@ class BaseCluster(ABC):
     ValueError for an unknown name, and NotSupportedError if the backend cannot inject the fault.
     """
 
+    # A method is documented only here: a docstring in a subclass would hide this one from `?`.
     backend: str  # as in KVCORE_BACKEND
 
     def __init__(self) -> None:
@@ -176,7 +177,9 @@ class BaseCluster(ABC):
         return list(self._clients)
 
     def now(self) -> datetime:
-        """Return the cluster's current date and time in UTC, which is virtual in the simulator.
+        """Return the cluster's current date and time in UTC.
+
+        In the simulator it is virtual, and does not advance between statements.
 
         Example:
             >>> cluster.now().isoformat()
@@ -232,7 +235,9 @@ class BaseCluster(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Close the cluster's clients, and stop the servers that it started.
+        """Close the cluster's clients, and stop the servers that it started, deleting their data.
+
+        A simulation closes after the running statement, and cancels its remaining tasks.
 
         Example:
             >>> cluster.close()
@@ -410,7 +415,7 @@ class BaseCluster(ABC):
     # Available on some backends.
 
     async def crash(self, name: str | None = None) -> None:
-        """Kill a server's process, like `kill -9`. Data in the page cache survives.
+        """Kill a server's process if it is running, like `kill -9`. The page cache survives.
 
         Example:
             >>> await cluster.crash("n1")
@@ -419,6 +424,8 @@ class BaseCluster(ABC):
 
     async def restart(self, name: str | None = None) -> None:
         """Start a server with its existing data, stopping it first if it is running.
+
+        This restores power if necessary, and returns once the server accepts clients.
 
         Example:
             >>> await cluster.restart("n1")
@@ -443,6 +450,8 @@ class BaseCluster(ABC):
 
     async def power_cut(self, name: str | None = None) -> None:
         """Cut a server's power. Data written since its last fsync may be lost.
+
+        A real process is killed, and each log is truncated at a random point after its last fsync.
 
         Example:
             >>> await cluster.power_cut("n1")
@@ -474,7 +483,7 @@ class BaseCluster(ABC):
         self._raise_unsupported("cut", sender, to)
 
     async def heal(self) -> None:
-        """Heal all network partitions and one-way cuts.
+        """Heal all network partitions and one-way cuts. Connections that lost data are reopened.
 
         Example:
             >>> await cluster.heal()
@@ -500,7 +509,7 @@ class BaseCluster(ABC):
         self._raise_unsupported("slow_disk", name, seconds)
 
     def swap(self, name: str, **rules: Callable[..., Any]) -> "Swap":
-        """Replace Raft rules on one simulated server with your own functions.
+        """Replace Raft rules on one simulated server with your own functions, across restarts.
 
         To restore the originals, call `undo` on the result or use it as a context manager.
 
@@ -586,11 +595,11 @@ class BaseCluster(ABC):
     async def leader(self, bucket: str) -> str:
         """Return the name of a bucket's leader, or "" if there is none or it is unreachable.
 
-        The simulator returns the leader with the highest term. Real clusters return the one that
-        the most servers report.
+        The simulator returns the running leader with the highest term. Real clusters return the
+        one that the most servers report.
 
         Raises:
-            ValueError: The servers agree that there is no such bucket.
+            ValueError: A majority of the servers knows of no such bucket.
 
         Example:
             >>> leader = await cluster.leader("flags")
@@ -612,7 +621,8 @@ class BaseCluster(ABC):
     async def step_down(self, bucket: str, to: str = "") -> None:
         """Ask a bucket's leader to transfer leadership to `to`, or to any up-to-date follower.
 
-        Use `move_leader` to wait for the transfer.
+        Use `move_leader` to wait for the transfer. In the simulator, this works even if no client
+        can reach the leader.
 
         Example:
             >>> await cluster.step_down("flags")

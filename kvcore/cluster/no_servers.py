@@ -21,7 +21,6 @@ class NoServers(BaseCluster):
     servers: tuple[ServerCard, ...] = ()
 
     def explain_unsupported(self, _method: str) -> str:
-        """Return the reason why no method is supported in a browser."""
         return BROWSER_LIMITATION
 
     async def _connect(self, _options: dict[str, Any]) -> Client:
@@ -31,9 +30,8 @@ class NoServers(BaseCluster):
         raise NotSupportedError(BROWSER_LIMITATION)
 
     def call(self, coroutine: Coroutine[Any, Any, object]) -> Any:
-        """Discard the coroutine and raise NotSupportedError."""
         coroutine.close()
         raise NotSupportedError(BROWSER_LIMITATION)
 
     def close(self) -> None:
-        """Do nothing, since there are no servers to stop."""
+        pass  # there are no servers to stop

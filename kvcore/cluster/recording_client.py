@@ -7,6 +7,7 @@ import asyncio
 import itertools
 from collections import deque
 from collections.abc import Callable, Mapping
+from functools import wraps
 from typing import Any
 
 from msgspec import Struct
@@ -85,6 +86,7 @@ class RecordingClient(Client):  # type: ignore[misc]
         self._instant_failures = 0
         self._own_loop = asyncio.get_running_loop()
 
+    @wraps(Client.request)
     async def request(
         self,
         subject: str,
@@ -93,7 +95,6 @@ class RecordingClient(Client):  # type: ignore[misc]
         old_style: bool = False,
         headers: dict[str, Any] | None = None,
     ) -> Any:
-        """Send a request and return its reply; see `nats.aio.client.Client.request`."""
         __tracebackhide__ = True
         self._check_loop()
         row = self._begin(subject, headers, payload)
@@ -111,18 +112,18 @@ class RecordingClient(Client):  # type: ignore[misc]
         row.finish(self._log.clock(), parse_reply(_encode_headers(reply.headers), reply.data))
         return reply
 
+    @wraps(Client.publish)
     async def publish(self, *args: Any, **options: Any) -> None:
-        """Publish a message; see `nats.aio.client.Client.publish`."""
         self._check_loop()
         await super().publish(*args, **options)
 
+    @wraps(Client.subscribe)
     async def subscribe(self, *args: Any, **options: Any) -> Any:
-        """Subscribe to a subject; see `nats.aio.client.Client.subscribe`."""
         self._check_loop()
         return await super().subscribe(*args, **options)
 
+    @wraps(Client.flush)
     async def flush(self, *args: Any, **options: Any) -> None:
-        """Wait for a round trip to the server; see `nats.aio.client.Client.flush`."""
         self._check_loop()
         await super().flush(*args, **options)
 

@@ -59,7 +59,6 @@ class RealCluster(BaseCluster):
         return client
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> Any:
-        """Schedule a coroutine on the kernel's event loop, and return its task or future."""
         loop = self._loop or SHELL.kernel_loop
         if loop is None or loop.is_closed():
             coroutine.close()
@@ -69,19 +68,15 @@ class RealCluster(BaseCluster):
         return asyncio.run_coroutine_threadsafe(coroutine, loop)
 
     def shell(self, command: str) -> None:
-        """Run a `nats` command against these servers, and print its masked output."""
         sys.stdout.write(self.shell_output(command))
 
     def shell_output(self, command: str) -> str:
-        """Run a `nats` command against these servers, and return its masked output."""
         return terminal.mask_output(terminal.run(command, self.urls))
 
     def output(self, command: str) -> bytes:
-        """Run a `nats` command against these servers, and return its raw standard output."""
         return terminal.output(command, self.urls)
 
     def close(self) -> None:
-        """Close the clients. Subclasses stop the servers that they own."""
         self.is_closed = True
         clients, loop = self.clients, self._loop
         self._disable_methods()

@@ -20,7 +20,7 @@ from nats.errors import NoRespondersError, NoServersError
 from nats.js.errors import ServiceUnavailableError
 
 from kvcore.jetstream.errors import SERVER_NOT_MEMBER, STREAM_NOT_FOUND, SYSTEM_UNAVAILABLE
-from kvcore.sim.errors import NotSupportedError, NoTracebackError
+from kvcore.sim.errors import NoTracebackError, NotSupportedError
 from kvcore.structs import FrozenStruct
 
 T = TypeVar("T")

@@ -139,11 +139,9 @@ class SimulatedCluster(BaseCluster):
         return self.simulation.clients
 
     def now(self) -> datetime:
-        """Return the virtual date and time, which does not advance between statements."""
         return datetime.fromtimestamp(self.simulation.now // 1000 / 1_000_000, UTC)
 
     def time(self) -> float:
-        """Return the virtual seconds since the cluster started."""
         return to_seconds(self.simulation.now)
 
     def to_timestamp(self, moment: Time) -> limits.Nanos:
@@ -151,14 +149,12 @@ class SimulatedCluster(BaseCluster):
         return to_timestamp(self.to_seconds(moment))
 
     def message_records(self, *, since: Time = 0) -> list[MessageRow]:
-        """Return the rows of `messages` as plain records."""
         records = self.simulation.records
         if len(records) == limits.TRACE_RECORDS_COUNT:
             warn_if_discarded("messages", self.to_seconds(since), to_seconds(records.first))
         return list_messages(records, self.to_timestamp(since))
 
     def raft_state_records(self, bucket: str, *, since: Time = 0) -> list[RaftStateRow]:
-        """Return the rows of `raft_states` as plain records."""
         changes = self.simulation.records.state_changes
         if len(changes) == changes.maxlen:
             raise NotSupportedError(
@@ -176,72 +172,57 @@ class SimulatedCluster(BaseCluster):
         raise ValueError(f"There is no replicated bucket {bucket!r}.")
 
     def trace_text(self) -> str:
-        """Return the simulation's trace, one record per line."""
         return self.simulation.trace_text()
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> Any:
-        """Run a coroutine and return its result, or queue it if a statement is running."""
         return SHELL.call(self.simulation, coroutine)
 
     def close(self) -> None:
-        """Close the simulation after the running statement, and cancel its remaining tasks."""
         if self._scope is not None and self._scope.simulation is self.simulation:
             self._scope.leave()
         elif not self.simulation.loop.is_in_use:
             self.simulation.close()
 
     async def crash(self, name: str | None = None) -> None:
-        """Kill a server's process if it is running. The page cache survives."""
         self._ensure_stopped(name)  # so that a cell can be run twice
 
     async def restart(self, name: str | None = None) -> None:
-        """Restart a server, restoring power if necessary, and wait until it is ready."""
         self.simulation.restart(name)
         await self.simulation.ready()
 
     async def pause(self, name: str | None = None) -> None:
-        """Freeze a server's process, leaving its connections open."""
         self.simulation.pause(name)
 
     async def resume(self, name: str | None = None) -> None:
-        """Resume a paused server."""
         self.simulation.resume(name)
 
     async def power_cut(self, name: str | None = None) -> None:
-        """Cut a server's power. Unsynced data may be lost."""
         self.simulation.power_cut(name)
 
     async def partition(self, *groups: Sequence[str]) -> None:
-        """Partition the network into groups of servers and named clients."""
         complete_partition(groups, list(self.simulation.hosts), self.simulation.client_names)
         self.simulation.partition(*groups)
 
     async def cut(self, sender: str, to: str) -> None:
-        """Drop all messages from one server to another, in that direction only."""
         self.simulation.cut(sender, to)
 
     async def heal(self) -> None:
-        """Heal all partitions and one-way cuts. Links that lost data are reopened."""
         self.simulation.heal()
 
     def _is_partitioned(self) -> bool:
         return self.simulation.is_partitioned
 
     async def slow_links(self, name: str, seconds: float) -> None:
-        """Add `seconds` of one-way latency between a server and the others; 0 removes it."""
         self.simulation.slow_links(name, _check_delay(seconds))
 
     async def slow_disk(self, name: str, seconds: float) -> None:
-        """Add `seconds` to every fsync of a server; 0 removes the delay."""
         self.simulation.slow_disk(name, _check_delay(seconds))
 
     async def replace_disk(self, name: str | None = None) -> None:
-        """Kill a server if it is running, and replace its disk with an empty one."""
         self._ensure_stopped(name)
         self.simulation.replace_disk(name)
 
     async def add_server(self) -> str:
-        """Start a new server with an empty disk, and return its name once it votes."""
         name = self.simulation.add_server()
         deadline = self.time() + _JOIN_SECONDS
         while not any(view.server == name and name in view.voters for view in self.views(META)):
@@ -251,11 +232,9 @@ class SimulatedCluster(BaseCluster):
         return name
 
     async def remove_server(self, name: str) -> None:
-        """Remove a server from the membership, without stopping it."""
         await replicas.remove_server(self, self.simulation.host(name).name)
 
     async def recover(self, name: str) -> None:
-        """Restart a server as the only member of a new cluster."""
         self._ensure_stopped(name)
         try:
             self.simulation.recover(name)
@@ -269,16 +248,10 @@ class SimulatedCluster(BaseCluster):
             self.simulation.crash(name)
 
     async def step_down(self, bucket: str, to: str = "") -> None:
-        """Transfer a bucket's leadership directly, even if no client can reach the leader."""
         await self.leader(bucket)  # rejects an unknown bucket
         self.simulation.step_down(_to_group_name(bucket), to)
 
     async def leader(self, bucket: str) -> str:
-        """Return the running server that leads a bucket in the latest term, or "" if none does.
-
-        Raises:
-            ValueError: A majority is running and up to date, and knows of no such bucket.
-        """
         leader = self.simulation.leader(_to_group_name(bucket))
         if not leader and bucket != META and self.lacks_bucket(bucket):
             raise ValueError(f"There is no bucket {bucket!r}.")
@@ -304,11 +277,9 @@ class SimulatedCluster(BaseCluster):
         return self.simulation.views(_to_group_name(bucket))
 
     def swap(self, name: str, **rules: Callable[..., Any]) -> Swap:
-        """Replace Raft rules on one server until `undo` is called, even across restarts."""
         return self.simulation.swap(name, **rules)
 
     async def rewind(self, moment: Time) -> "SimulatedCluster":
-        """Replay the run up to `moment`, in seconds, as a new current cluster without clients."""
         elapsed = round(self.to_seconds(moment) * limits.SECOND_NS)
         replayed = await self.simulation.rewind(elapsed)
         if self._scope is not None:

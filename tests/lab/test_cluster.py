@@ -56,6 +56,13 @@ def test_rejects_unknown_backend(monkeypatch):
         Cluster.open()
 
 
+@pytest.mark.parametrize("backend", ["sim", "processes"])
+def test_open_refers_a_simulator_option_to_sim(monkeypatch, backend):
+    monkeypatch.setenv("KVCORE_BACKEND", backend)
+    with pytest.raises(TypeError, match=r"not election_timeout, sync\. .* use Cluster\.sim\(\)"):
+        Cluster.open(3, election_timeout=(1, 2), sync="never")
+
+
 def test_run_isolated_stops_infinite_loop():
     async def main(_cluster):
         while True:

@@ -229,30 +229,25 @@ class DockerCluster(RealCluster):
         raise ValueError(f"no server {name!r}; choose from {names}")
 
     async def crash(self, name: str | None = None) -> None:
-        """Kill a container with `docker kill`. The page cache survives."""
         container = self._get_container(name)
         if container.status != "exited":
             await asyncio.to_thread(container.kill)
         await asyncio.to_thread(container.wait)
 
     async def restart(self, name: str | None = None) -> None:
-        """Restart a container with the same volume, and wait until it accepts clients."""
         server = self._resolve_name(name)
         await asyncio.to_thread(self._get_container(server).restart, timeout=5)
         await asyncio.to_thread(self._wait, lambda: self._is_listening(server))
 
     async def pause(self, name: str | None = None) -> None:
-        """Freeze a container with `docker pause`, leaving its connections open."""
         await asyncio.to_thread(self._get_container(name).pause)
 
     async def resume(self, name: str | None = None) -> None:
-        """Resume a container with `docker unpause`."""
         await asyncio.to_thread(self._get_container(name).unpause)
 
     # Membership.
 
     async def replace_disk(self, name: str | None = None) -> None:
-        """Replace a container and its volume with new ones, which `restart` starts."""
         server = self._resolve_name(name)
         assignment = await asyncio.to_thread(self._read_assignment)
         await asyncio.to_thread(self._remove_container, server)
@@ -260,7 +255,6 @@ class DockerCluster(RealCluster):
         await asyncio.to_thread(self._assign_networks, assignment)  # keep any partition
 
     async def add_server(self) -> str:
-        """Start a new container with an empty volume, and return its server's name."""
         if self._size == 1:
             raise ValueError("a standalone server has no cluster to join; start with servers=3")
         name = f"n{len(self._ports) + 1}"
@@ -271,13 +265,11 @@ class DockerCluster(RealCluster):
         return name
 
     async def remove_server(self, name: str) -> None:
-        """Remove a server from the membership, without stopping its container."""
         if self.explain_unsupported("remove_server"):
             self._raise_unsupported("remove_server")
         await replicas.remove_server(self, self._resolve_name(name))
 
     def explain_unsupported(self, method: str) -> str:
-        """Return why this backend does not support a method, or "" if it does."""
         if method == "remove_server" and self._kind == "nats":
             return (
                 "nats-server accepts remove_server only from a system account, and these "
@@ -288,7 +280,6 @@ class DockerCluster(RealCluster):
     # Network faults.
 
     async def partition(self, *groups: Sequence[str]) -> None:
-        """Partition the peer network. Clients can still reach every server."""
         parts = complete_partition(groups, list(self._ports))
         largest = max(parts, key=len)
         assignment: dict[str, str] = {}
@@ -298,7 +289,6 @@ class DockerCluster(RealCluster):
         await asyncio.to_thread(self._assign_networks, assignment)
 
     async def heal(self) -> None:
-        """Reconnect all servers to the same peer network."""
         await asyncio.to_thread(self._assign_networks, dict.fromkeys(self._ports, "peers"))
 
     def _is_partitioned(self) -> bool:
@@ -330,7 +320,6 @@ class DockerCluster(RealCluster):
             self._read_port(name)
 
     def close(self) -> None:
-        """Remove the cluster's containers, volumes and networks."""
         if not self._closed:
             self._closed = True
             super().close()

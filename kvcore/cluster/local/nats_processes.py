@@ -63,7 +63,6 @@ class NatsProcessCluster(LocalCluster):
             self._fleet.wait(partial(can_place_replicas, self.urls[0]))
 
     def explain_unsupported(self, method: str) -> str:
-        """Return why this backend does not support a method, or "" if it does."""
         if method in _DOCKER_ONLY:
             return (
                 f"The {self.backend} backend does not support {method}. "

@@ -81,24 +81,19 @@ class LocalCluster(RealCluster):
         ]
 
     async def crash(self, name: str | None = None) -> None:
-        """Kill a server's process. The page cache survives."""
         self._fleet.crash(name)
 
     async def restart(self, name: str | None = None) -> None:
-        """Restart a server on the same port and directory, and wait until it accepts clients."""
         started = self._fleet.begin_restart(name)
         await asyncio.to_thread(self._fleet.wait, lambda: self._fleet.is_listening(started))
 
     async def pause(self, name: str | None = None) -> None:
-        """Suspend a server's process."""
         self._fleet.pause(name)
 
     async def resume(self, name: str | None = None) -> None:
-        """Resume a paused server."""
         self._fleet.resume(name)
 
     def close(self) -> None:
-        """Stop the servers and delete their data."""
         if not self._closed:
             self._closed = True
             super().close()
@@ -122,15 +117,12 @@ class ProcessCluster(LocalCluster):
         super().__init__(servers, directory, flags, auxiliary=auxiliary)
 
     async def power_cut(self, name: str | None = None) -> None:
-        """Kill a server, then truncate each log at a random point after its last fsync."""
         self._fleet.power_cut(name)
 
     async def partition(self, *groups: Sequence[str]) -> None:
-        """Partition the network into groups of servers and named clients."""
         self._fleet.partition(groups, self._collect_client_addresses())
 
     async def heal(self) -> None:
-        """Heal the partition. Connections that lost data are reopened."""
         self._fleet.heal()
 
     def _is_partitioned(self) -> bool:
