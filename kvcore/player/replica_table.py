@@ -96,10 +96,11 @@ class _ReplicaQuery:
                 self._has_names = True
 
     async def _fetch_replicas(self, url: str, bucket: str) -> list[ReplicaStatus]:
+        replicas: list[ReplicaStatus] = []
         with self._record_error():
             async with _connect(url, self._login) as client:
-                return await fetch_replicas(client, bucket)
-        return []
+                replicas = await fetch_replicas(client, bucket)
+        return replicas
 
     @contextmanager
     def _record_error(self) -> Iterator[None]:
