@@ -16,8 +16,13 @@ from nats.js import errors as js_errors
 
 from kvcore.cluster.recording_client import RecordingClient
 
-EXPLAINED_ERRORS = (TypeError, ValueError, AttributeError, KeyError)
+EXPLAINED_ERRORS = (TypeError, ValueError, AttributeError, KeyError, RuntimeError)
 _MISSING_AWAIT = "is a coroutine, which has not run. Is an `await` missing?"
+_NESTED_LOOP_MESSAGES = (
+    "asyncio.run() cannot be called from a running event loop",
+    "This event loop is already running",
+    "Cannot run the event loop while another loop is running",
+)
 _NAME_IN_USE = 10058
 _TOO_FEW_SERVERS = (10005, 10074)  # no suitable peers; replicas on a standalone server
 _UNAVAILABLE = (
@@ -36,6 +41,8 @@ def explain_error(error: BaseException) -> str:
     """Return a line of context for an error, or "" if there is nothing to add."""
     if _mentions_coroutine(error):
         return f"That value {_MISSING_AWAIT}"
+    if _is_nested_loop(error):
+        return "A notebook already runs an event loop. Write `await main()` instead."
     if isinstance(error, TypeError):
         return _explain_argument_type(error)
     if isinstance(error, js_errors.BucketNotFoundError):
@@ -47,6 +54,10 @@ def explain_error(error: BaseException) -> str:
 def _mentions_coroutine(error: BaseException) -> bool:
     text = "".join(format_exception_only(error))  # unlike str(), this cannot raise
     return bool(re.search(r"'coroutine'|<coroutine object|coroutine\.__format__", text))
+
+
+def _is_nested_loop(error: BaseException) -> bool:
+    return type(error) is RuntimeError and any(error.args == (m,) for m in _NESTED_LOOP_MESSAGES)
 
 
 def _explain_argument_type(error: TypeError) -> str:
@@ -96,7 +107,8 @@ def report_unawaited(namespace: dict[str, object], result: Any) -> None:
     """Warn once about a coroutine that a cell returned or assigned, because Python does not."""
     if result is None:
         return
-    if result.error_in_exec and _mentions_coroutine(result.error_in_exec):
+    error = result.error_in_exec
+    if error and (_mentions_coroutine(error) or _is_nested_loop(error)):
         silence_unawaited()  # the error's note has reported it
     values = {f"`{name}`": value for name, value in namespace.items() if not name.startswith("_")}
     for label, value in (values | {"The cell's result": result.result}).items():

@@ -35,6 +35,7 @@ from typing import Any
 from nats.errors import Error as NatsError
 
 from kvcore.cluster.error_notes import EXPLAINED_ERRORS, explain_error, report_unawaited
+from kvcore.cluster.first_connect import patch_first_connect
 from kvcore.cluster.scope import RUN_SCOPE, ClusterScope, RealServers
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runtime import runner
@@ -78,6 +79,7 @@ class Shell(ClusterScope):
         )
         ipython.events.register("post_run_cell", partial(report_unawaited, ipython.user_ns))
         self._patches.enter_context(patch_user_clocks([ipython.user_ns]))
+        self._patches.enter_context(patch_first_connect(self))
         StoppedCells(ipython)
         _queue_widget_messages(ipython)
 

@@ -17,6 +17,10 @@ T = TypeVar("T")
 class RealServers(Protocol):
     """The part of a cluster of real servers that a scope uses."""
 
+    @property
+    def urls(self) -> list[str]:
+        """The client URL of each server."""
+
     def close(self) -> None:
         """Close the cluster."""
 
