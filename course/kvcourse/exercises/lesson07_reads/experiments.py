@@ -2,7 +2,7 @@
 
 from kvcore.viz.figure import show
 from kvcourse.exercises.lesson07_reads.a_consistency_models import HISTORIES
-from kvcourse.exercises.lesson07_reads.histories import PriceCall, history_diagram
+from kvcourse.exercises.lesson07_reads.histories import PriceCall, history_diagram, history_grid
 
 _EXAMPLE = (
     PriceCall("bo", "put", 12, 1, 7),
@@ -15,7 +15,5 @@ def show_histories(*, example: bool = False) -> None:
     """Draw the six histories of exercise (a) without their answers, or one solved example."""
     if example:
         show(history_diagram(_EXAMPLE, title="A slow put and two gets"))
-        return
-    for name, calls in HISTORIES.items():
-        title = f"{name}: which guarantees hold?"
-        show(history_diagram(calls, title=title, show_order=False))
+    else:
+        show(history_grid(HISTORIES, title="Which guarantees hold?"))

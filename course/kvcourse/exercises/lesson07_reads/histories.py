@@ -110,50 +110,96 @@ def _find_anomalies(calls: Sequence[PriceCall]) -> list[PriceCall]:
 # Drawing.
 
 _LEFT, _RIGHT, _TOP, _ROW, _BAR_HEIGHT = 70, 700, 48, 46, 22
+_COLUMN, _GRID_ROW = 358, 32  # in a grid of histories
 
 
-def history_diagram(
-    calls: Sequence[PriceCall], *, title: str, unit: str = "", show_order: bool = True
-) -> Picture:
+def history_diagram(calls: Sequence[PriceCall], *, title: str, unit: str = "") -> Picture:
     """Draw each call as a bar, with one row per client and times in `unit`, such as "ms".
 
-    With `show_order`, dots mark linearization points and crosses mark gets that fit no order.
+    Dots mark linearization points, and crosses mark gets that fit no order.
     """
-    anomalies = _find_anomalies(calls) if show_order else []
-    order = linearize([call for call in calls if call not in anomalies]) if show_order else ()
+    anomalies = _find_anomalies(calls)
+    order = linearize([call for call in calls if call not in anomalies])
     points = _choose_linearization_points(order or ())
+    canvas = Canvas()
+    canvas.text(16, 22, title, "big")
+    bottom = _draw_calls(canvas, calls, _Frame(16, _LEFT, _RIGHT, _TOP, _ROW), points, anomalies)
+    _draw_footer(canvas, bottom + 2, "   ● the instant when a call takes effect" if points else "")
+    alt = _describe_history(title, calls, points, anomalies)
+    table = _build_table(calls, points, anomalies, unit)
+    return Picture(canvas.render(bottom + 12, title, alt), alt, table)
+
+
+def history_grid(histories: Mapping[str, Sequence[PriceCall]], *, title: str) -> Picture:
+    """Draw named histories in two columns, without revealing whether they are linearizable."""
+    canvas = Canvas()
+    canvas.text(16, 22, title, "big")
+    top = bottom = 34.0
+    for position, (name, calls) in enumerate(histories.items()):
+        x = 8 + position % 2 * _COLUMN
+        top = top if position % 2 else bottom
+        canvas.text(x + 6, top + 17, name, "big")
+        frame = _Frame(x + 6, x + 36, x + _COLUMN - 14, top + 24, _GRID_ROW)
+        end = _draw_calls(canvas, calls, frame, {}, ())
+        canvas.rect(x, top, _COLUMN - 10, end - top, "line-edge")
+        bottom = max(bottom, end + 10)
+    _draw_footer(canvas, bottom + 8)
+    alt = " ".join(
+        f"{name}: {', '.join(f'{call.client} {call.label}' for call in calls)}."
+        for name, calls in histories.items()
+    )
+    rows = tuple(
+        (name, *row[:-1])
+        for name, calls in histories.items()
+        for row in _build_table(calls, {}, (), "").rows
+    )
+    table = Table(("history", "client", "call", "start", "end"), rows)
+    return Picture(canvas.render(bottom + 18, title, alt), alt, table)
+
+
+class _Frame(FrozenStruct):
+    """Where a history is drawn."""
+
+    names: float  # the x coordinate of the clients' names
+    left: float
+    right: float
+    top: float
+    row_height: float
+
+
+def _draw_calls(
+    canvas: Canvas,
+    calls: Sequence[PriceCall],
+    frame: _Frame,
+    points: Mapping[PriceCall, float],
+    anomalies: Sequence[PriceCall],
+) -> float:
+    """Draw one row per client, and return the y coordinate below the last."""
     last = max(max(e.began, 0 if e.ended == NOT_ANSWERED else e.ended) for e in calls) * 1.05
     first = min(call.began for call in calls)
     clients = list(dict.fromkeys(call.client for call in calls))
+    left, right = frame.left, frame.right
 
     def x(at: float) -> float:
-        return round(_LEFT + (_RIGHT - _LEFT) * (min(at, last) - first) / (last - first), 1)
+        return round(left + (right - left) * (min(at, last) - first) / (last - first), 1)
 
-    canvas = Canvas()
-    canvas.text(16, 22, title, "big")
     for row, client in enumerate(clients):
-        y = _TOP + row * _ROW
-        canvas.text(16, y + 16, client, "bold")
+        y = frame.top + row * frame.row_height
+        canvas.text(frame.names, y + 16, client, "bold")
         canvas.line(
-            _LEFT, y + _BAR_HEIGHT + 4, _RIGHT, y + _BAR_HEIGHT + 4, "line-edge", stroke_width="1"
+            left, y + _BAR_HEIGHT + 4, right, y + _BAR_HEIGHT + 4, "line-edge", stroke_width="1"
         )
     for call in calls:
-        y = _TOP + clients.index(call.client) * _ROW
+        y = frame.top + clients.index(call.client) * frame.row_height
         _draw_bar(canvas, (x(call.began), x(call.ended), y), call, is_wrong=call in anomalies)
         if call in points:
             canvas.circle(x(points[call]), y + _BAR_HEIGHT + 4, 5, "client")
-    alt, table = (
-        _describe_history(title, calls, points, anomalies),
-        _build_table(calls, points, anomalies, unit),
-    )
-    if not show_order:
-        alt = f"{title}: {', '.join(f'{call.client} {call.label}' for call in calls)}."
-        table = Table(table.columns[:-1], tuple(row[:-1] for row in table.rows))
-    height = _TOP + len(clients) * _ROW + 12
-    legend = "   ● the instant when a call takes effect" if points else ""
-    canvas.text(_LEFT, height - 10, f"The price starts at {INITIAL_PRICE}.{legend}", "small")
-    canvas.text(_RIGHT, height - 10, "time →", "small", text_anchor="end")
-    return Picture(canvas.render(height, title, alt), alt, table)
+    return frame.top + len(clients) * frame.row_height
+
+
+def _draw_footer(canvas: Canvas, y: float, legend: str = "") -> None:
+    canvas.text(_LEFT, y, f"The price starts at {INITIAL_PRICE}.{legend}", "small")
+    canvas.text(_RIGHT, y, "time →", "small", text_anchor="end")
 
 
 def _draw_bar(
@@ -164,8 +210,8 @@ def _draw_bar(
     style = "unknown-edge dashed" if call.ended == NOT_ANSWERED else edge
     canvas.rect(start, y, max(end - start, 3), _BAR_HEIGHT, style, stroke_width="1.6")
     label_width = width(call.label, "small")
-    x = start + 5
-    if label_width > end - start - 8:  # the label doesn't fit inside the bar
+    x = round(start + min(5, (end - start - label_width) / 2), 1)
+    if label_width > end - start - 6:  # the label doesn't fit inside the bar
         x = end + 6 if end + 6 + label_width < _RIGHT else start - 6 - label_width
     canvas.text(x, y + 15, call.label, "small")
     if is_wrong:
