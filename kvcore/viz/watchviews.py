@@ -2,7 +2,7 @@
 
 Each revision is marked "initial" (in the initial data), "live", "again" (a duplicate), "skipped"
 (matching but never received), "before" (older than the watch) or "other key". A thick bar marks the
-end of the initial data.
+end of the initial data. Without it, what precedes the first received revision is "unknown".
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,15 +23,17 @@ _SYMBOLS = {
     "skipped": ("×", "lost"),
     "before": ("–", "follower"),
     "removed": ("?", "follower"),
+    "unknown": ("?", "follower"),
     "other key": ("·", "follower"),
 }
 _LEGEND = {
     "initial": "in the initial data",
     "live": "live update",
     "again": "duplicate",
-    "skipped": "skipped: never received",
+    "skipped": "skipped: not received",
     "before": "replaced before the watch",
     "removed": "not received, key unknown",
+    "unknown": "not received, may predate the watch",
     "other key": "does not match",
 }
 
@@ -58,10 +60,11 @@ class WatchView(FrozenStruct):
             return "removed"
         if count > 1:
             return "again"
+        if count == 0 and self.initial is not None:
+            return "before" if entry.revision < self.initial else "skipped"
         if count == 0:
-            began = min((revision for revision in self.received if revision is not None), default=0)
-            began = self.initial or began
-            return "before" if not began or entry.revision < began else "skipped"
+            has_begun = any(revision and revision < entry.revision for revision in self.received)
+            return "skipped" if has_begun else "unknown"
         return "initial" if self._find_position(entry.revision) < self._marker_position else "live"
 
     def _find_position(self, revision: int) -> int:
@@ -99,7 +102,7 @@ def watch_views(
     pitch = min(_MAX_PITCH, (WIDTH - _LEFT - _NAME_WIDTH - 8) / max(len(entries), 1))
     canvas = Canvas()
     canvas.text(_LEFT, 22, title, "big")
-    canvas.text(_LEFT, _TOP + 31, "the log", "small bold")
+    canvas.text(_LEFT, _TOP + 31, "the stream", "small bold")
     for column, entry in enumerate(entries):
         _draw_header(canvas, _to_x(column, pitch), pitch, entry)
     for row, view in enumerate(views):

@@ -143,7 +143,14 @@ def test_output_is_deterministic():
 def test_strip_marks_latest_and_removed_entries():
     strip = PICTURES["strip"]
     shown = texts(strip)
-    assert {"● last of a", "● last of b", "delete marker", "history 1", "× removed"} <= set(shown)
+    assert {
+        "● last of a",
+        "● last of b",
+        "#4 delete",
+        "tombstone",
+        "history 1",
+        "× removed",
+    } <= set(shown)
     assert "ack floor 3" in shown
     assert strip.table.columns == ("revision", "key", "operation", "value", "state", "note")
     assert strip.table.rows[0] == ("1", "a", "put", "v", "removed", "history 1")
@@ -209,7 +216,7 @@ def test_watch_view_classifies_entries():
 def test_watch_view_handles_updates_only_and_empty_bucket():
     only_new, empty = WatchView("new", ">", [2, 3]), WatchView("empty", ">", [None, 1])
     assert only_new.initial is None
-    assert [only_new.state(each) for each in LOG[:2]] == ["before", "live"]
+    assert [only_new.state(each) for each in LOG[:2]] == ["unknown", "live"]
     assert empty.initial == 0
     assert empty.state(LOG[0]) == "live"
 
@@ -219,7 +226,7 @@ def test_many_revisions_fit_inside_diagram():
     root = ET.fromstring(watch_views(log, [WatchView("all", ">", [None])], title="many").svg)
     boxes = [each for each in root.iter(f"{SVG}rect") if each.get("x")]
     right = [float(each.get("x")) + float(each.get("width")) for each in boxes]
-    assert len(boxes) == 2 * len(log)
+    assert len(boxes) == 3 * len(log)  # the header's fill and border, and "skipped"
     assert max(right) <= 720
 
 
@@ -276,6 +283,11 @@ def test_watch_view_does_not_guess_the_key_of_a_removed_entry():
     removed = [StripEntry(revision, "", state="removed") for revision in (1, 2)]
     assert [*map(WatchView("all", ">", [None, 1, 3]).state, removed)] == ["live", "skipped"]
     assert [*map(WatchView("web", "web.*", [None, 1, 3]).state, removed)] == ["live", "removed"]
+
+
+@pytest.mark.parametrize("received", [[None], [None, 7]])
+def test_watch_of_an_empty_bucket_skipped_what_it_did_not_receive(received):
+    assert WatchView("all", ">", received).state(StripEntry(1, "a")) == "skipped"
 
 
 def test_entry_replaced_within_the_initial_data_was_not_skipped():
