@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from datetime import datetime
+from typing import Literal
 
 from nats.js.api import RawStreamMsg, StreamInfo
 from nats.js.client import JetStreamContext
@@ -33,7 +34,7 @@ async def read_entries(js: JetStreamContext, bucket: str, started: datetime) -> 
             time=(message.time - started).total_seconds(),
             subject=message.subject,
             key=message.subject.split(".", 2)[-1],
-            op=_classify(message.headers or {}),
+            op=classify_message(message.headers or {}),
             value=decode_text(message.data or b""),
             size=len(message.data or b""),
         )
@@ -52,10 +53,13 @@ async def _scan(js: JetStreamContext, stream: StreamInfo) -> AsyncIterator[RawSt
         yield message
 
 
-def _classify(headers: dict[str, str]) -> str:
+def classify_message(headers: dict[str, str]) -> Literal["put", "delete", "purge"]:
+    """Return the operation that a message with these headers records."""
     # A server writes its own marker when a key expires (NATS ADR-43).
     marker = headers.get("KV-Operation") or headers.get("Nats-Marker-Reason")
-    return {None: "put", "DEL": "delete", "Remove": "delete"}.get(marker, "purge")
+    if marker is None:
+        return "put"
+    return "delete" if marker in ("DEL", "Remove") else "purge"
 
 
 async def set_read_mode(js: JetStreamContext, bucket: str, mode: str) -> None:

@@ -25,12 +25,13 @@ _ROW_HEIGHT = _BOX_HEIGHT + 52
 _KEY_DASH_PATTERNS = ("", "8 3", "2.5 3", "9 3 3 3")
 _DELIVERY_STYLES = {  # fill, border, text
     "acked": ("boxed", "client-edge", ""),
-    "pending": ("lost", "lost-edge", "ground"),
+    "unacked": ("lost", "lost-edge", "ground"),
     "given up": ("lost", "lost-edge", "ground"),
 }
 _DELIVERY_CAPTIONS = {
     "acked": [("✓ acked", "bold client")],
-    "pending": [("pending", "bold lost"), ("sent, no ack", "lost")],
+    "unacked": [("unacked", "bold lost"), ("delivered", "lost")],
+    "pending": [("pending", "bold follower"), ("not delivered", "follower")],
     "given up": [("× given up", "bold lost"), ("max_deliver", "lost")],
 }
 
@@ -44,11 +45,11 @@ class StripEntry(FrozenStruct):
     operation: StripOperation = "put"
     state: EntryStatus = "committed"
     reason: str = ""
-    delivery: str = ""  # for one consumer, such as "acked", "pending" or "undelivered"
+    delivery: str = ""  # for one consumer, such as "acked", "unacked" or "pending"
 
     @property
     def label(self) -> str:
-        """`key=value`, or `key ✕` for a delete or purge marker; "" if the key is unknown."""
+        """`key=value`, or `key ✕` for a tombstone; "" if the key is unknown."""
         if not self.key:
             return ""
         return f"{self.key}={self.value}" if self.operation == "put" else f"{self.key} ✕"
@@ -152,7 +153,8 @@ def _draw_entry(
         bar = {"stroke_dasharray": _KEY_DASH_PATTERNS[key]} if key else {}
         bottom = y + _BOX_HEIGHT - 5
         canvas.line(x + 4, y + 5, x + 4, bottom, f"{color}-edge", stroke_width="4", **bar)
-    canvas.text(x + 11, y + 16, f"#{entry.revision}", f"small {ink}".strip())
+    heading = f"#{entry.revision} {entry.operation}".removesuffix(" put")
+    canvas.text(x + 11, y + 16, heading, f"small {ink}".strip())
     canvas.text(x + 11, y + 36, fit(entry.label, _BOX_WIDTH - 16), f"mono bold {ink}".strip())
     for line, (text, emphasis) in enumerate(_list_captions(entry, color, is_last=is_last)):
         style = f"small {emphasis}"
@@ -166,8 +168,8 @@ def _list_captions(entry: StripEntry, color: str, *, is_last: bool) -> list[tupl
         return [("× removed", "bold lost")] + [(entry.reason, "lost")] * bool(entry.reason)
     if entry.delivery:
         return _DELIVERY_CAPTIONS.get(entry.delivery, [(entry.delivery, "bold follower")])
-    marker = [(f"{entry.operation} marker", "bold")] * (entry.operation != "put")
-    return marker + [(f"● last of {entry.key}", f"bold {color}")] * is_last
+    tombstone = [("tombstone", "bold")] * (entry.operation != "put")
+    return tombstone + [(f"● last of {entry.key}", f"bold {color}")] * is_last
 
 
 def _draw_ellipsis(canvas: Canvas, x: float, y: float, omitted_count: int) -> None:

@@ -41,9 +41,9 @@ def test_shows_sizes_and_rejects_an_unknown_bucket():
 @pytest.mark.parametrize(
     ("settings", "action", "reason"),
     [
-        ({}, lambda kv: kv.purge("a"), "by the purge"),
+        ({}, lambda kv: kv.purge("a"), "purged"),
         ({"max_msgs_per_subject": 1}, lambda kv: kv.put("a", b"2"), "history limit"),
-        ({"max_msgs": 1, "discard": "old"}, lambda kv: kv.put("b", b"2"), "stream was full"),
+        ({"max_msgs": 1, "discard": "old"}, lambda kv: kv.put("b", b"2"), "evicted"),
         ({"max_age": 1, "duplicate_window": 1}, lambda _: asyncio.sleep(2), "expired"),
         ({"max_msgs_per_subject": 1}, lambda kv: kv.purge("a"), ""),
     ],
@@ -60,6 +60,18 @@ def test_names_the_only_rule_that_removes_a_message(settings, action, reason):
 
     first, *_ = run_isolated(draw, seed=1)
     assert (first.state, first.reason) == ("removed", reason)
+
+
+def test_limit_marker_is_drawn_as_a_tombstone():
+    async def draw(cluster):
+        js = (await cluster.connect()).jetstream()
+        kv = await js.create_key_value(bucket="b", limit_marker_ttl=60)
+        await kv.create("a", b"1", msg_ttl=1)
+        await asyncio.sleep(2)
+        return await stream(cluster, "b")
+
+    *_, marker = run_isolated(draw, seed=1)
+    assert (marker.label, marker.operation) == ("a ✕", "purge")
 
 
 def read_deliveries(acks, servers=1, wait=0, **settings):
@@ -82,9 +94,9 @@ def read_deliveries(acks, servers=1, wait=0, **settings):
 
 @pytest.mark.parametrize("servers", [1, 3])
 @pytest.mark.parametrize("acks", [(), (1, 2, 4), (2, 4), (1, 2, 3, 4)])
-def test_marks_acked_pending_and_undelivered_messages(acks, servers):
-    sent = ["acked" if revision in acks else "pending" for revision in range(1, 5)]
-    assert read_deliveries(acks, servers) == [*sent, "undelivered"]
+def test_marks_acked_unacked_and_pending_messages(acks, servers):
+    sent = ["acked" if revision in acks else "unacked" for revision in range(1, 5)]
+    assert read_deliveries(acks, servers) == [*sent, "pending"]
 
 
 def test_skipped_messages_are_not_marked_as_acked():
@@ -94,5 +106,5 @@ def test_skipped_messages_are_not_marked_as_acked():
 
 def test_marks_only_what_the_totals_of_a_real_server_imply(monkeypatch):
     monkeypatch.setattr(bucket_stream, "_find_consumer_state", lambda *_: None)
-    assert read_deliveries((1, 2, 4))[:4] == ["acked", "acked", "pending", "acked"]
-    assert read_deliveries((1, 3))[:4] == ["acked", "pending", "unknown", "unknown"]
+    assert read_deliveries((1, 2, 4))[:4] == ["acked", "acked", "unacked", "acked"]
+    assert read_deliveries((1, 3))[:4] == ["acked", "unacked", "unknown", "unknown"]

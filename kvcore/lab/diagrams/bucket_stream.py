@@ -10,7 +10,7 @@ from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
 from kvcore.cluster import BaseCluster
-from kvcore.cluster.buckets import fetch_stream_info
+from kvcore.cluster.buckets import classify_message, fetch_stream_info
 from kvcore.cluster.replicas import ask_leader
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.jetstream.stream.consumer_state import ConsumerState
@@ -19,9 +19,7 @@ from kvcore.nats.subject import matches
 from kvcore.node.node import Node
 from kvcore.sim.hosts.views import find_leader
 from kvcore.viz.figure import Picture
-from kvcore.viz.logstrip import StripEntry, StripOperation, log_strip
-
-_OPERATIONS: Mapping[str, StripOperation] = {"DEL": "delete", "PURGE": "purge"}
+from kvcore.viz.logstrip import StripEntry, log_strip
 
 
 class StreamPicture(Picture):
@@ -51,7 +49,7 @@ async def stream(
         bucket: The bucket's name.
         title: The heading; by default, the stream's name.
         sizes: Show the size of each value instead of its text.
-        consumer: Mark each message as acked, pending or undelivered for this durable consumer.
+        consumer: Mark each message as acked, unacked or pending for this durable consumer.
             A real server reports only totals, which can leave some messages "unknown".
         previous: An earlier result, which supplies the keys and values of removed messages.
         reason: The caption of removed messages, since a stream does not record why they are gone.
@@ -107,9 +105,9 @@ def _infer_reason(
     was_oldest = len(later) == len(stored)
     is_limited = max(config.max_bytes or 0, config.max_msgs or 0) > 0
     rules = {
-        "by the purge": any(entry.operation == "purge" for entry in successors),
+        "purged": any(entry.operation == "purge" for entry in successors),
         "history limit": 0 < config.max_msgs_per_subject <= len(successors),
-        "stream was full": was_oldest and is_limited and config.discard == "old",
+        "evicted": was_oldest and is_limited and config.discard == "old",
         "expired": was_oldest and config.max_age,
         "by retention": config.retention != "limits",
     }
@@ -137,17 +135,17 @@ def _classify_deliveries(
     # Other policies also move past messages that no client has acked.
     needs_acks = config.deliver_policy == "all" and config.ack_policy != "none"
     states = {entry.revision: "filtered out" for entry in stored}
-    states |= dict.fromkeys(wanted, "undelivered")
+    states |= dict.fromkeys(wanted, "pending")
     states |= dict.fromkeys(sent, "acked" if needs_acks else "done")
     if state := _find_consumer_state(cluster, info):
         states |= dict.fromkeys(state.redeliveries, "given up")
-        return states | dict.fromkeys(state.pending, "pending")
+        return states | dict.fromkeys(state.pending, "unacked")
     if info.num_redelivered and (config.max_deliver or 0) > 0:
         return states | dict.fromkeys(sent, "unknown")
     above = [revision for revision in sent if revision > info.ack_floor.stream_seq]
-    if info.num_ack_pending in (0, 1, len(above)):  # the first one above the floor is pending
-        return states | dict.fromkeys(above[: info.num_ack_pending], "pending")
-    return states | dict.fromkeys(above, "unknown") | dict.fromkeys(above[:1], "pending")
+    if info.num_ack_pending in (0, 1, len(above)):  # the first one above the floor is unacked
+        return states | dict.fromkeys(above[: info.num_ack_pending], "unacked")
+    return states | dict.fromkeys(above, "unknown") | dict.fromkeys(above[:1], "unacked")
 
 
 def _find_consumer_state(cluster: BaseCluster, info: ConsumerInfo) -> ConsumerState | None:
@@ -174,7 +172,7 @@ async def _fetch_entry(
         message = await js.get_msg(f"KV_{bucket}", revision)
     except NotFoundError:
         return StripEntry(revision, "", state="removed")
-    operation = _OPERATIONS.get((message.headers or {}).get("KV-Operation", ""), "put")
+    operation = classify_message(message.headers or {})
     data = message.data or b""
     value = f"{len(data)} B" if sizes else data.decode("utf-8", "replace")
     key = (message.subject or "").removeprefix(f"$KV.{bucket}.")

@@ -1,0 +1,38 @@
+"""A lesson's picture stays true of the run when a learner edits the experiment's values."""
+
+import nbformat
+import pytest
+
+from kvcore.lessons import find_lesson
+from tests.support.notebook import run, text
+
+pytestmark = pytest.mark.slow
+
+
+def run_edited(lesson, cell_ids, old, new, probe):
+    """Run the setup cell and some others with an edit, and return the output of `probe`."""
+    notebook = nbformat.read(find_lesson(lesson), as_version=4)
+    cells = [cell for cell in notebook.cells if cell.id in ("setup", *cell_ids)]
+    assert any(old in cell.source for cell in cells)
+    for cell in cells:
+        cell.source = cell.source.replace(old, new).replace("show_plot(", "str(")
+    cells[-1].source += f"\nprint({probe})"
+    notebook.cells = cells
+    return text(run(notebook).cells[-1]).splitlines()[0]
+
+
+def test_only_compactions_that_ran_are_marked():
+    probe = (
+        "plt.gca().child_axes[0].get_xticks().tolist(), "
+        "sizes.index[sizes.delete.diff() < 0].tolist()"
+    )
+    cells = ("sessions", "stream-size")
+    assert run_edited("08", cells, "(30, 60)", "(10, 20, 99)", probe) == "[10, 20] [10, 20]"
+
+
+def test_gray_periods_are_the_measured_reboots():
+    probe = "{round(bar.get_width()) for bar in ax.patches if bar.get_alpha() == 0.15}"
+    cells = ("compare-orders", "order-plot")
+    assert (
+        run_edited("15", cells, "await asyncio.sleep(2)", "await asyncio.sleep(3)", probe) == "{3}"
+    )
