@@ -20,7 +20,7 @@ _FAULTS = (("kill -9 loses", 1), ("a power cut loses up to", 2))
 def disk_layers(
     *, buffered: int, cached: int, stored: int, title: str = "The write path", alt: str = ""
 ) -> Picture:
-    """Draw the number of entries in each layer of the write path, and how many each fault loses.
+    """Draw the number of writes in each layer of the write path, and how many each fault loses.
 
     The layers are the application buffer (`buffered`), page cache (`cached`) and disk (`stored`).
 
@@ -40,7 +40,7 @@ def disk_layers(
         canvas.rect(x, _BOX_TOP, _BOX_WIDTH, _BOX_HEIGHT, edge, stroke_width="2")
         canvas.text(x + 12, _BOX_TOP + 24, name, f"bold{ink}")
         canvas.text(x + 12, _BOX_TOP + 42, location, f"small{ink}")
-        canvas.text(x + 12, _BOX_TOP + 74, _format_entry_count(count), f"big{ink}")
+        canvas.text(x + 12, _BOX_TOP + 74, _format_write_count(count), f"big{ink}")
     for column, call in enumerate(("write()", "fsync()")):
         start = _LEFT + column * _STEP + _BOX_WIDTH + 6
         end = start + _STEP - _BOX_WIDTH - 12
@@ -52,9 +52,9 @@ def disk_layers(
             canvas, _BOX_TOP + _BOX_HEIGHT + 18 + 40 * line, fault, layers, sum(counts[:layers])
         )
     description = alt or (
-        f"{title}: {_format_entry_count(buffered)} in the application's buffer, "
-        f"{_format_entry_count(cached)} in the "
-        f"page cache, {_format_entry_count(stored)} on disk. "
+        f"{title}: {_format_write_count(buffered)} in the application's buffer, "
+        f"{_format_write_count(cached)} in the "
+        f"page cache, {_format_write_count(stored)} on disk. "
         f"kill -9 loses {buffered}, a power cut up "
         f"to {buffered + cached}."
     )
@@ -63,7 +63,7 @@ def disk_layers(
         (name, location, f"{count:,}", " and ".join(lost_by) or "neither fault")
         for (name, location), count, lost_by in zip(_LAYERS, counts, faults, strict=True)
     )
-    table = Table(("layer", "location", "entries", "lost by"), rows)
+    table = Table(("layer", "location", "writes", "lost by"), rows)
     return Picture(
         canvas.render(_BOX_TOP + _BOX_HEIGHT + 98, title, description), description, table
     )
@@ -75,11 +75,11 @@ def _draw_bracket(canvas: Canvas, y: float, fault: str, layers: int, count: int)
     color, sign = ("lost", "× ") if count else ("follower", "")
     loss = fault if count else fault.removesuffix(" up to")
     canvas.path(f"M{_LEFT} {y - 6:g}V{y:g}H{right}V{y - 6:g}", f"{color}-edge", stroke_width="2")
-    canvas.text(_LEFT + 4, y + 16, f"{sign}{loss} {_format_entry_count(count)}", f"bold {color}")
+    canvas.text(_LEFT + 4, y + 16, f"{sign}{loss} {_format_write_count(count)}", f"bold {color}")
 
 
-def _format_entry_count(count: int) -> str:
-    return "nothing" if not count else f"{count:,} entr{'y' if count == 1 else 'ies'}"
+def _format_write_count(count: int) -> str:
+    return "nothing" if not count else f"{count:,} write{'s' * (count != 1)}"
 
 
 assert _LEFT + 2 * _STEP + _BOX_WIDTH <= WIDTH

@@ -34,7 +34,7 @@ def test_memory_bucket_is_in_process_memory(sync, replicas):
 
     picture = run_isolated(draw, seed=1, servers=replicas, sync=sync)
     assert [int(row[2]) for row in picture.table.rows] == [5, 0, 0]
-    assert "kill -9 loses 5 entries" in picture.svg
+    assert "kill -9 loses 5 writes" in picture.svg
 
 
 @pytest.mark.parametrize("storage", ["file", "memory"])

@@ -264,7 +264,7 @@ def test_overview_shows_disk_of_crashed_server():
 
 def test_disk_layers_show_loss_per_fault():
     picture = disk_layers(buffered=3, cached=52, stored=345)
-    assert {"× kill -9 loses 3 entries", "× a power cut loses up to 55 entries"} <= set(
+    assert {"× kill -9 loses 3 writes", "× a power cut loses up to 55 writes"} <= set(
         texts(picture)
     )
     assert picture.table.rows[1][2:] == ("52", "power cut")
