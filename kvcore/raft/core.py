@@ -28,7 +28,7 @@ from kvcore.raft import election, membership, replication, snapshot, transfer
 from kvcore.raft import idle_heartbeat as heartbeats
 from kvcore.raft.delays import Delays
 from kvcore.raft.entry import Entry, EntryKind, Members
-from kvcore.raft.member import NEVER, HeartbeatCache, Member
+from kvcore.raft.member import NEVER, DecisionReporter, HeartbeatCache, Member
 from kvcore.raft.messages import (
     AppendEntries,
     AppendReply,
@@ -234,6 +234,10 @@ class Raft:
         """Limit the bytes per AppendEntries. A limit of 1 sends one entry at a time."""
         self._member.append_bytes = append_bytes
 
+    def report_decisions(self, reporter: DecisionReporter) -> None:
+        """Pass the reason for each campaign, step-down and refusal to a callback."""
+        self._member.report = reporter
+
     def elect_as_in_paper(self) -> None:
         """Disable pre-vote and leader stickiness. All members must use the same setting."""
         self._member.uses_basic_elections = True
@@ -362,6 +366,9 @@ class Raft:
                 replication.broadcast_heartbeat(member)
                 snapshot.retry_chunks(member)
         elif now >= member.election_deadline() and member.state.can_campaign:
+            early_at, leader = member.early_campaign
+            cause = {"disconnected": leader} if early_at == member.campaign_at else {}
+            member.report("campaign", reason="timer", **cause)
             election.campaign(member)
         elif member.state.role is not Role.FOLLOWER:
             election.resend_vote_requests(member)
@@ -372,7 +379,7 @@ class Raft:
         assert state.role is Role.LEADER, "only a leader checks its quorum"
         active_voters = member.count_active_voters(member.now - member.max_timeout)
         if active_voters < state.members.majority:
-            member.become_follower(self.term, leader="")  # it knows of no leader
+            member.step_down("lost quorum")
             return False
         transfer.abort_if_expired(member)  # a planned handover of leadership can time out too
         return True
@@ -415,6 +422,7 @@ class Raft:
         self._member.now = now
         state = self._member.state
         if state.role is not Role.LEADER and state.can_campaign:
+            self._member.report("campaign", reason="host")
             election.campaign(self._member, skip_pre_vote=skip_pre_vote)
 
     def peer_closed(self, peer: str, now: Nanos) -> None:
@@ -432,6 +440,7 @@ class Raft:
             member.become_follower(member.state.hard.term, "")
             member.restart_timer()
             member.campaign_at = now + max(0, member.timeout - member.min_timeout) // 2
+            member.early_campaign = member.campaign_at, peer
 
     # Requests.
 

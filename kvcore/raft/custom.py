@@ -237,6 +237,8 @@ class CustomRaft(Raft):
         member.now = member.last_contact[message.sender] = now
         if self._consensus is None:
             return
+        if self.role is Role.LEADER and message.term > self.term:
+            member.report("step-down", reason="saw a higher term")  # in case it steps down now
         with custom_code(NotLeader):
             self._consensus.step(message, now)
             if self._consensus.leader == message.sender:
@@ -265,6 +267,7 @@ class CustomRaft(Raft):
         deadline = self.deadline()
         if self._consensus is None or deadline is None or now < deadline:
             return
+        self._member.report("campaign", reason="timer")  # in case it campaigns now
         with custom_code(NotLeader):
             self._consensus.on_timer(now)
             if (delay := self._consensus.deadline() - now) < _MIN_TIMER_NS:

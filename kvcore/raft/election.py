@@ -38,7 +38,7 @@ from kvcore.raft.messages import (
     VoteReply,
 )
 from kvcore.raft.progress import Progress
-from kvcore.raft.rules import Voter
+from kvcore.raft.rules import PAPER, Voter
 from kvcore.raft.state import Role, State
 
 
@@ -48,8 +48,10 @@ def reject_stale_term(member: Member, message: Message) -> None:
     assert message.term < term, "the message's term is not stale"
     match message:
         case RequestVote(sender=sender, is_pre=is_pre):
+            member.report_refusal(_name_rpc(message), sender, "stale term")
             member.send_after_sync(sender, VoteReply(server, term, is_granted=False, is_pre=is_pre))
         case AppendEntries(sender=sender) | InstallSnapshot(sender=sender):
+            member.report_refusal("AppendEntries", sender, "stale term")
             member.send_after_sync(sender, AppendReply(server, term, is_success=False, index=0))
         case VoteReply() | AppendReply() | SnapshotReply() | TimeoutNow():
             pass
@@ -145,9 +147,30 @@ def on_vote_request(member: Member, request: RequestVote) -> None:
         _await_result(member)
     elif is_granted:
         _defer_if_slow(member, request)
+    else:
+        member.report_refusal(_name_rpc(request), request.sender, *_find_objection(member, request))
     # A real vote must be durable before it is sent, or a restart could allow a second vote.
     send_message = member.send if request.is_pre else member.send_after_sync
     send_message(request.sender, reply)
+
+
+def _name_rpc(request: RequestVote) -> str:
+    return "PreVote" if request.is_pre else "RequestVote"
+
+
+def _find_objection(member: Member, request: RequestVote) -> tuple[str, str]:
+    """Return why `on_vote_request` has just refused, and the server that the reason is about."""
+    state, hard = member.state, member.state.hard
+    if last_promised(state) is None:
+        return "lost log" if hard.is_recovering else "no log", ""
+    if request.is_pre and member.has_active_leader():
+        return "leader" if state.role is Role.LEADER else "active leader", state.leader
+    if member.rules.can_grant_vote is not PAPER.can_grant_vote:
+        return "custom rule", ""
+    if request.term == hard.term and hard.voted_for not in {"", request.sender}:
+        return "voted", hard.voted_for
+    is_newer = (state.log.last_term, state.log.last_index) > (request.last_term, request.last_index)
+    return "newer log" if is_newer else "newer lost log", ""
 
 
 def _await_result(member: Member) -> None:
@@ -247,4 +270,5 @@ def on_timeout_now(member: Member, message: TimeoutNow) -> None:
     """Campaign immediately, without a pre-vote, to take over leadership (thesis §3.10)."""
     assert message.term == member.state.hard.term, "the caller must check the term"
     if member.state.role is Role.FOLLOWER and member.state.can_campaign:
+        member.report("campaign", reason="transfer")
         campaign(member, is_transfer=True)

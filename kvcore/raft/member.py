@@ -12,6 +12,7 @@ created from a state has had no contact with its peers and waits a full election
 
 from collections.abc import Iterable
 from random import Random
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -27,6 +28,20 @@ from kvcore.raft.state import TRANSITIONS, Role, State
 from kvcore.structs import FrozenStruct
 
 NEVER: Nanos = -(1 << 62)  # the timestamp of an event that has not happened
+
+
+class DecisionReporter(Protocol):
+    """A callback that receives the reason for a decision, at the moment when Raft makes it.
+
+    `decision` is "campaign", "step-down" or "refusal". The reports only serve the trace.
+    """
+
+    def __call__(self, decision: str, /, **fields: str | int) -> None:
+        """Receive the decision's `reason` and its other details."""
+
+
+def _ignore_decision(_decision: str, /, **_fields: str | int) -> None:
+    pass
 
 
 class HeartbeatCache(FrozenStruct):
@@ -64,6 +79,7 @@ class Member:
         "confirmed_reads",
         "deferred_to",
         "delays",
+        "early_campaign",
         "first_unsynced_number",
         "heartbeat_at",
         "heartbeat_cache",
@@ -81,6 +97,7 @@ class Member:
         "pending_reads",
         "pre_vote_term",
         "proposed",
+        "report",
         "rng",
         "rules",
         "state",
@@ -102,6 +119,7 @@ class Member:
     ) -> None:
         self.state = state
         self.rules = rules
+        self.report: DecisionReporter = _ignore_decision
         self.heartbeat_interval, self.min_timeout, self.max_timeout = timers
         self.rng = rng
         self.now = now
@@ -110,6 +128,7 @@ class Member:
         self.uses_basic_elections = False  # disables pre-vote and leader stickiness
         self.timeout: Nanos = 0  # the randomized election timeout
         self.campaign_at = NEVER
+        self.early_campaign = NEVER, ""  # a shortened `campaign_at`, and the disconnected leader
         self.delays = delays or Delays()
         self.is_electing = False  # it awaits the result of an election, its own or another's
         self.pre_vote_term = 0  # the last term for which it requested pre-votes
@@ -172,6 +191,8 @@ class Member:
             return
         self.append_proposed()
         state = self.state
+        if state.role is Role.LEADER and term > state.hard.term:
+            self.report("step-down", reason="saw a higher term")
         if state.role is not Role.FOLLOWER:
             self.become(Role.FOLLOWER)
             self.restart_timer()
@@ -191,6 +212,17 @@ class Member:
             transfer=None,
         )
         self.pending_reads, self.chunk_requests, self.needs_flush = [], [], False
+
+    def step_down(self, reason: str) -> None:
+        """Give up leadership without leaving the term, and so without knowing a leader."""
+        self.report("step-down", reason=reason)
+        self.become_follower(self.state.hard.term, leader="")
+
+    def report_refusal(self, rpc: str, to: str, reason: str, other: str = "") -> None:
+        """Report why a request is refused. `other` is the server that the reason is about."""
+        self.report(
+            "refusal", rpc=rpc, to=to, term=self.state.hard.term, reason=reason, other=other
+        )
 
     def restart_timer(self) -> None:
         """Restart the election timer with a new random timeout (Raft §5.2)."""

@@ -25,6 +25,7 @@ from kvcore.raft.log import Log
 from kvcore.raft.member import Member, has_membership_change
 from kvcore.raft.messages import AppendEntries, AppendReply
 from kvcore.raft.progress import Mode, Progress
+from kvcore.raft.rules import PAPER
 from kvcore.raft.state import Role, State
 
 
@@ -138,7 +139,7 @@ def on_append(member: Member, message: AppendEntries) -> None:
     keep = member.rules.append_entries(log, previous, term, entries)
     assert previous >= log.base, "the previous entry is trimmed"
     if keep is None:
-        member.send_after_sync(message.sender, _build_rejection(member, message))
+        _reject(member, message)
         return
     last, base_term = message.previous_index + len(message.entries), 0
     if not last:  # no position given: report our base and its term for the leader to check
@@ -196,7 +197,7 @@ def _reset_diverged_log(member: Member, message: AppendEntries, conflict_index: 
     state = member.state
     assert conflict_index <= state.delivered, "unapplied entries only need truncation"
     discard_log(member, state.hard.members or state.members, truncate_from=conflict_index)
-    member.send_after_sync(message.sender, _build_rejection(member, message))
+    _reject(member, message)
 
 
 def _accept_entries(member: Member, keep: int, entries: tuple[Entry, ...]) -> None:
@@ -263,13 +264,15 @@ def discard_log(
     member.wipe, member.chunk = True, None
 
 
-def _build_rejection(member: Member, message: AppendEntries) -> AppendReply:
-    """Build a rejection that reports the last index at which the logs may match."""
+def _reject(member: Member, message: AppendEntries) -> None:
+    """Send a rejection that reports the last index at which the logs may match."""
     state, log = member.state, member.state.log
     index = log.last_possible_match(message.previous_index, message.previous_term)
     index = max(index, log.base)  # the trimmed prefix is committed
     assert index <= log.last_index, "the hint is past the end of the log"
-    return AppendReply(
+    is_paper_rule = member.rules.append_entries is PAPER.append_entries
+    member.report_refusal("AppendEntries", message.sender, "mismatch" if is_paper_rule else "")
+    reply = AppendReply(
         sender=state.server,
         term=state.hard.term,
         is_success=False,
@@ -279,6 +282,7 @@ def _build_rejection(member: Member, message: AppendEntries) -> AppendReply:
         is_recovering=state.hard.is_recovering,
         nonce=member.nonce,
     )
+    member.send_after_sync(message.sender, reply)
 
 
 def _drop_snapshot(member: Member) -> None:
@@ -368,4 +372,4 @@ def advance_commit_index(member: Member) -> None:
         if state.server not in state.members.voters and index >= state.members_index:
             # The leader's own removal is committed: announce the commit index, then step down.
             broadcast_heartbeat(member)
-            member.become_follower(state.hard.term, "")
+            member.step_down("removed from the group")

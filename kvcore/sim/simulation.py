@@ -529,7 +529,8 @@ class Simulation:
         partitions = self._partitions
         partitions.sides.pop(number, None)
         if partitions.cuts.pop(number, None) or not partitions.sides:
-            self.note("heal")  # in a trace, this ends all partitions, so the others are repeated
+            # In a trace, this ends all partitions, so the others are repeated.
+            self.note("heal", **({"partial": True} if self.is_partitioned else {}))
             for sender, to in partitions.collect_cuts():
                 self.note("cut", sender=sender, to=to)
         if partitions.sides:

@@ -198,7 +198,7 @@ class Group(Generic[C, O]):
         self._raft = _create_raft(state, context)
         self._snapshots = Snapshots(gid, context.records, context.clock)
         self.trace = GroupTrace(context.record_event, context.record_detail)
-        self.trace.record_reset("start", state.log, state.commit)
+        self.trace.record_start(self._raft, state, is_in_memory=engine == MEMORY)
         self._drain_ready()
         while self._committed:
             self._apply_committed()
@@ -344,8 +344,6 @@ class Group(Generic[C, O]):
         """Notify Raft that the link to a peer has closed."""
         self.wake()
         if peer != self.leader or self._context.timers.campaigns_on_disconnect:
-            if peer == self.leader:
-                self.trace.disconnected_leader = peer
             self._raft.peer_closed(peer, self._context.clock.now)
 
     def on_timer(self) -> None:

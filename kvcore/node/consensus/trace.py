@@ -1,11 +1,12 @@
 """Record the Raft trace events from which consensus diagrams are drawn.
 
 A replicated group records role changes, votes, appends, truncations, commits, applied entries and
-election deadlines. The events are derived from each `Ready` and from state changes, so the Raft
-rules contain no tracing code.
+election deadlines. The events are derived from each `Ready` and from state changes. Reasons
+can't be derived, so Raft reports them as it decides (`DecisionReporter`).
 
 The simulator also collects details (`DetailedSink`), so that the player has to infer nothing: each
-entry's text and effect, replaced logs, candidates' deadlines, and the events of single voters.
+entry's text and effect, replaced logs, the voters, the reasons for refusals, candidates' deadlines,
+and the events of single voters.
 """
 
 from itertools import groupby
@@ -18,7 +19,7 @@ from kvcore.node.consensus.entry_text import describe_entry, describe_key, descr
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry
 from kvcore.raft.log import Log
-from kvcore.raft.state import Ready, Role
+from kvcore.raft.state import Ready, Role, State
 from kvcore.trace import Field
 
 
@@ -49,7 +50,23 @@ class GroupTrace:
         self._vote = (0, "")
         self._commit = 0
         self._deadline: Nanos | None = None
-        self.disconnected_leader = ""  # its closed connection has shortened the election timer
+        self._voters: tuple[str, ...] = ()
+        self._storage: dict[str, Field] = {}
+        self._reasons: dict[str, dict[str, Field]] = {}  # by decision, since `_record_role`
+
+    def record_start(self, raft: Raft, state: State, *, is_in_memory: bool) -> None:
+        """Record the state from which a replica starts, and listen to its decisions."""
+        self._storage = {"in_memory": True} if is_in_memory else {}
+        # Only the first entry of a new group is in the log before it is written.
+        self.record_reset("start", state.log, state.commit, is_new=state.written < state.last_index)
+        if self._is_enabled:
+            raft.report_decisions(self._on_decision)
+
+    def _on_decision(self, decision: str, /, **fields: Field) -> None:
+        if decision == "refusal":
+            self._record_detail(decision, **fields)
+        else:
+            self._reasons[decision] = fields
 
     def _select_recorder(self, raft: Raft) -> bool:
         """Direct a single voter's events to the details; return whether events are recorded."""
@@ -59,11 +76,13 @@ class GroupTrace:
         self._record_event = self._record_in_trace if is_replicated else self._record_detail
         return self._record_event is not ignore_event
 
-    def record_reset(self, cause: str, log: Log, commit: int) -> None:
+    def record_reset(self, cause: str, log: Log, commit: int, **fields: Field) -> None:
         """Record that the whole log was replaced; `cause` is "start", "wipe" or "snapshot"."""
         if self.has_details:
             terms = " ".join(str(entry.term) for entry in log.entries)
-            self._record_detail("reset", cause=cause, first=log.first, terms=terms, commit=commit)
+            self._record_detail(
+                "reset", cause=cause, first=log.first, terms=terms, commit=commit, **fields
+            )
 
     def record_removal(self) -> None:
         """Record that this server no longer has a replica of the group."""
@@ -118,21 +137,23 @@ class GroupTrace:
 
     def _record_role(self, raft: Raft) -> None:
         role, term = raft.role, raft.term
-        if raft.leader:
-            self.disconnected_leader = ""
+        reasons, self._reasons = self._reasons, {}
+        if raft.members.voters != self._voters:
+            self._voters = raft.members.voters
+            self._record_detail("voters", names=" ".join(self._voters))
         if (role, term) == (self._role, self._term):
             return
         if role in {Role.PRE_CANDIDATE, Role.CANDIDATE} and self._role is Role.FOLLOWER:
-            cause = {"disconnected": self.disconnected_leader} if self.disconnected_leader else {}
-            self._record_event("election-timeout", term=term, **cause)
-            self.disconnected_leader = ""
-        if self._role is None:
-            self._record_event(
-                "log", last=raft.last_index, commit=raft.commit
-            )  # as recovered at startup
+            cause = reasons.get("campaign", {})
+            if cause.get("reason") == "timer":
+                del cause["reason"]
+                self._record_event("election-timeout", term=term, **cause)
+            else:
+                self._record_event("campaign", term=term, **cause)
+        if self._role is None:  # the log as recovered at startup
+            self._record_event("log", last=raft.last_index, commit=raft.commit, **self._storage)
         if self._role is Role.LEADER:
-            reason = "saw a higher term" if term > self._term else "lost quorum"
-            self._record_event("step-down", reason=reason)
+            self._record_event("step-down", **reasons.get("step-down", {}))
         self._role, self._term = role, term
         self._record_event("role", role=role.value, term=term)
 

@@ -413,7 +413,6 @@ class SimulatedProcess:
         if self._dirty and not self.ended:
             self._dirty = False
             self.host.syncs += 1
-            self.host.note("sync")
             try:
                 with self._limit_custom_code():
                     self._engines["file"].sync()
@@ -424,6 +423,8 @@ class SimulatedProcess:
                 self._handle_disk_error(error)
             except CustomCodeError as error:
                 self._handle_custom_code_error(error)
+            else:
+                self.host.note("sync")
         return True
 
     def _schedule_maintenance(self, delay: Nanos) -> None:

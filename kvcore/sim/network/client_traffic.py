@@ -69,6 +69,7 @@ class ClientTraffic:
         self._names_by_connection: dict[ClientEnd, str] = {}
         self._disconnect_times: dict[str, Nanos] = {}
         self._timeouts: dict[str, Nanos] = {}  # by reply subject
+        self._canceled: set[str] = set()  # reply subjects
 
     def keep_everything(self) -> None:
         """Remove the limits on the number and size of recorded chunks."""
@@ -76,7 +77,8 @@ class ClientTraffic:
 
     def watch_timeouts(self, client: Client, clock: Callable[[], Nanos]) -> None:
         """Record when the client stops waiting for a reply, which the network doesn't show."""
-        send = client._send_publish  # noqa: SLF001 - no public way
+        send, request = client._send_publish, client._request_new_style  # noqa: SLF001 - no public way
+        awaited: dict[object, str] = {}  # reply subjects, by task
 
         def on_done(reply_to: str, reply: asyncio.Future[Any]) -> None:
             if reply.cancelled():
@@ -85,9 +87,25 @@ class ClientTraffic:
         def watch_and_send(subject: str, reply_to: str, *args: Any) -> Any:
             if reply_to and (reply := client._resp_map.get(reply_to.rpartition(".")[2])):  # noqa: SLF001
                 reply.add_done_callback(partial(on_done, reply_to))
+                awaited[asyncio.current_task()] = reply_to
             return send(subject, reply_to, *args)
 
-        client._send_publish = watch_and_send  # noqa: SLF001
+        async def watch_request(*args: Any, **options: Any) -> Any:
+            __tracebackhide__ = True
+            task = asyncio.current_task()
+            try:
+                return await request(*args, **options)
+            except asyncio.CancelledError:
+                self._canceled.add(awaited.get(task, ""))
+                raise
+            finally:
+                awaited.pop(task, None)
+
+        client._send_publish, client._request_new_style = watch_and_send, watch_request  # noqa: SLF001
+
+    def is_canceled(self, exchange: Exchange) -> bool:
+        """Return whether the caller canceled the request before the request's own timeout."""
+        return exchange.reply_to in self._canceled
 
     def find_timeout(self, exchange: Exchange) -> Nanos | None:
         """Return when the client stopped waiting for the reply, or None if it hasn't.

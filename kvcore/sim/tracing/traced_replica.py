@@ -35,6 +35,8 @@ class TracedReplica(Struct):
     last: int = 0
     commit: int = 0
     synced: int = 0
+    is_in_memory: bool = False
+    voters: tuple[str, ...] = ()  # known only from the details
     timer: tuple[Nanos, Nanos] | None = None  # when the election timer was set, and its deadline
 
     @property
@@ -62,7 +64,10 @@ class TracedReplica(Struct):
             case "truncate":
                 self.has_lost_entries = False
                 self._end_log_at(read_int(fields, "from") - 1)
+            case "voters":
+                self.voters = tuple(str(fields["names"]).split())
             case "log":
+                self.is_in_memory = "in_memory" in fields
                 self.has_lost_entries |= read_int(fields, "last") < self.last
                 self._end_log_at(read_int(fields, "last"))
                 self.commit = read_int(fields, "commit")
@@ -74,7 +79,7 @@ class TracedReplica(Struct):
                 self.commit = read_int(fields, "index")
             case "deadline":
                 self.timer = record.time, read_int(fields, "at")
-            case "sync":
+            case "sync" if not self.is_in_memory:
                 self.synced = self.last
 
     def _replace_log(self, fields: Mapping[str, Field]) -> None:
@@ -82,7 +87,8 @@ class TracedReplica(Struct):
         compacted = {index: term for index, term in self.log.items() if index < first}
         self.log = compacted | dict(enumerate(map(int, terms), first))
         self.last, self.commit = first + len(terms) - 1, read_int(fields, "commit")
-        self.synced = self.last if fields["cause"] == "snapshot" else min(self.synced, self.last)
+        is_synced = fields["cause"] == "snapshot" and not self.is_in_memory
+        self.synced = self.last if is_synced else min(self.synced, self.last)
 
     def _enter_term(self, term: int) -> None:
         if term != self.term:
