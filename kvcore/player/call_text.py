@@ -34,15 +34,16 @@ class CallDescription(FrozenStruct):
 def describe(exchange: Exchange) -> CallDescription:
     """Describe a recorded request and its reply as text."""
     request = parse_request(exchange.subject, exchange.headers, exchange.payload)
-    text, label = _describe_request(request) if request else (f"asks {exchange.subject}", "ask")
+    text, label = describe_request(request) if request else (f"asks {exchange.subject}", "ask")
     if exchange.received is None:
         return CallDescription(exchange.client, text, "no reply", f"{label} ?", "unknown")
     reply = parse_reply(exchange.answer_headers, exchange.answer)
-    answer, result = _describe_reply(reply)
+    answer, result = describe_reply(reply)
     return CallDescription(exchange.client, text, answer, f"{label} {result}", reply.outcome)
 
 
-def _describe_request(request: KeyRequest) -> tuple[str, str]:
+def describe_request(request: KeyRequest) -> tuple[str, str]:
+    """Return a request as a predicate, such as "reads hits", and as a label."""
     op, key, expected = request.op, request.key, request.expected
     if op == "get":
         return f"reads {key}", op
@@ -54,17 +55,23 @@ def _describe_request(request: KeyRequest) -> tuple[str, str]:
         label = f"{op} {value}"
     if expected is None or op == "create":
         return text, label
-    return f"{text} if it is still #{expected}", f"{label} if rev {expected}"
+    return f"{text} if it is still revision {expected}", f"{label} if rev {expected}"
 
 
-def _describe_reply(reply: KeyReply) -> tuple[str, str]:
+def describe_reply(reply: KeyReply) -> tuple[str, str]:
+    """Return a reply as a phrase, such as "5, revision 7", and as a label."""
     if reply == KEY_NOT_FOUND:
         return "no such key", "→ none"
     if reply.outcome == "failed":
-        return f"rejected, {reply.error}", "✗ rejected"
+        return f"rejected, {describe_error(reply)}", "✗ rejected"
     if reply.value is not None:
         value = "a tombstone" if reply.is_tombstone else decode_text(reply.value) or "nothing"
         return f"{value}, revision {reply.revision}", f"→ {value.split(',')[0]}"
     if reply.revision is None:
         return "a reply", "→ a reply"
     return f"stored as revision {reply.revision}", f"→ rev {reply.revision}"
+
+
+def describe_error(reply: KeyReply) -> str:
+    """Return the error of a failed request."""
+    return "no responders" if reply.error == "503" else reply.error or ""

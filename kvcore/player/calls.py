@@ -4,16 +4,65 @@ from bisect import bisect_right
 from collections.abc import Callable, Mapping
 
 from kvcore.limits import Nanos
-from kvcore.player.call_text import describe
-from kvcore.player.message_text import CREATE_BUCKET, GAVE_UP, describe_request, describe_timeout
+from kvcore.player.call_text import describe_error, describe_reply, describe_request
 from kvcore.player.recording import PlayerEvent
 from kvcore.player.state import StatePatch
 from kvcore.sim.network.client_traffic import ClientTraffic, WatchDelivery
 from kvcore.sim.network.exchange_recorder import Exchange
+from kvcore.sim.tracing.kv_protocol import KEY_NOT_FOUND, KeyReply, parse_reply, parse_request
+from kvcore.structs import FrozenStruct
 
+GAVE_UP = {"outcome": "unknown", "answer": "timed out"}  # the result of a call after its timeout
+_CANCELED = {"outcome": "unknown", "answer": "canceled"}
+_CREATE_BUCKET = "$JS.API.STREAM.CREATE.KV_"
 CALL_ENDS = ("answered", "gave up")  # event kinds after which the client's code continues
 CALL_KINDS = ("request", "answer", "create", "created", "watch", "closed", *CALL_ENDS)
 _CONCURRENT_READS_COUNT = 16  # how far back `is_reading` looks
+
+
+class _ShownCall(FrozenStruct):
+    """A request that the player shows: an operation on a key, or the creation of a bucket."""
+
+    number: int
+    exchange: Exchange
+    op: str
+    text: str  # "puts a=1"
+    key: str = ""  # "" for the creation of a bucket
+    short_text: str = ""
+    is_conditional: bool = False
+
+    def build_patch(self, result: Mapping[str, str]) -> StatePatch:
+        client, short = self.exchange.client, self.short_text
+        operation = {"client": client, "text": self.text, **result}
+        return {
+            "clients": {client: {"server": self.exchange.server}},
+            "operations": {str(self.number): operation | ({"shortText": short} if short else {})},
+        }
+
+
+def _parse_call(number: int, exchange: Exchange) -> _ShownCall | None:
+    """Return a request as a call, or None for an API request that the player omits."""
+    if exchange.subject.startswith(_CREATE_BUCKET):
+        bucket = f"bucket {exchange.subject.removeprefix(_CREATE_BUCKET)}"
+        return _ShownCall(
+            number, exchange, "create", f"creates the {bucket}", "", f"creates {bucket}"
+        )
+    request = parse_request(exchange.subject, exchange.headers, exchange.payload)
+    if request is None:
+        return None
+    text, is_conditional = describe_request(request)[0], bool(request.expected)
+    op = "read" if request.op == "get" else request.op
+    return _ShownCall(number, exchange, op, text, request.key, is_conditional=is_conditional)
+
+
+def _describe_result(reply: KeyReply) -> dict[str, str]:
+    """Return the fields of an operation that has received a reply."""
+    result = {"outcome": reply.outcome, "answer": describe_reply(reply)[0]}
+    if reply.outcome == "failed":
+        return result if reply == KEY_NOT_FOUND else result | {"shortAnswer": describe_error(reply)}
+    if reply.revision is None:
+        return result | {"answer": "done"}
+    return result | ({"shortAnswer": f"acked, rev {reply.revision}"} if reply.value is None else {})
 
 
 class CallReader:
@@ -22,7 +71,7 @@ class CallReader:
     def __init__(self, to_micros: Callable[[Nanos], int], first: int = 0) -> None:
         self._to_micros = to_micros
         self._first = first  # the number of the first call
-        self._pending: dict[int, Exchange] = {}
+        self._pending: dict[int, _ShownCall] = {}
         self.clients: dict[str, str] = {}  # client names, by reply subject
         self._calls: dict[str, list[str]] = {}  # the numbers of a client's calls
         self._abandoned: set[int] = set()  # the numbers of pending calls that timed out
@@ -48,18 +97,19 @@ class CallReader:
         events: list[PlayerEvent] = []
         for index in range(self._exchange_count, len(exchanges)):
             self._send_times.append(exchanges[index].sent)
-            timeout = traffic.find_timeout(exchanges[index])
-            events += self._on_request(self._first + index, exchanges[index], timeout)
+            if call := _parse_call(self._first + index, exchanges[index]):
+                events.append(self._on_request(call, traffic))
         self._exchange_count = len(exchanges)
-        for number, exchange in list(self._pending.items()):
+        for number, call in list(self._pending.items()):
+            exchange = call.exchange
             timeout = traffic.find_timeout(exchange)
             if timeout is not None and number not in self._abandoned:
                 self._abandoned.add(number)
                 if str(number) in self._calls.get(exchange.client, ()):  # unless it has closed
-                    events.append(self._on_timeout(number, exchange, timeout))
+                    events.append(self._on_timeout(call, timeout, traffic))
             if exchange.received is not None:
                 del self._pending[number]
-                events += self._on_reply(number, exchange)
+                events += self._on_reply(call)
         events += [
             self._on_watch_update(delivery) for delivery in deliveries[self._delivery_count :]
         ]
@@ -72,39 +122,36 @@ class CallReader:
         # At equal times, a reply comes before the client's next request.
         return sorted(events, key=lambda event: (event.at, event.kind == "request"))
 
-    def _on_timeout(self, number: int, exchange: Exchange, at: Nanos) -> PlayerEvent:
-        self._last_timeouts[exchange.client] = max(at, self._last_timeouts.get(exchange.client, 0))
-        change = _build_call_patch(number, exchange, GAVE_UP)
-        text = describe_timeout(exchange)
-        return PlayerEvent(self._to_micros(at), "gave up", text, change=change)
+    def _on_timeout(self, call: _ShownCall, at: Nanos, traffic: ClientTraffic) -> PlayerEvent:
+        client, is_canceled = call.exchange.client, traffic.is_canceled(call.exchange)
+        self._last_timeouts[client] = max(at, self._last_timeouts.get(client, 0))
+        action, result = ("stops waiting", _CANCELED) if is_canceled else ("times out", GAVE_UP)
+        text = f"{client} {action}: the outcome of its {call.op} is unknown"
+        return PlayerEvent(self._to_micros(at), "gave up", text, change=call.build_patch(result))
 
-    def _on_request(
-        self, number: int, exchange: Exchange, timeout: Nanos | None
-    ) -> list[PlayerEvent]:
-        if not (text := describe_request(exchange)):
-            return []
-        is_late = timeout is not None and timeout <= exchange.sent
-        result = GAVE_UP if is_late else {"outcome": "unknown", "answer": ""}
-        change = _build_call_patch(number, exchange, result)
-        suffix = ": it has given up, but the request was still in its buffer" if is_late else ""
-        self._pending[number] = exchange
-        self._calls.setdefault(exchange.client, []).append(str(number))
+    def _on_request(self, call: _ShownCall, traffic: ClientTraffic) -> PlayerEvent:
+        exchange, timeout = call.exchange, traffic.find_timeout(call.exchange)
+        result, suffix = {"outcome": "unknown", "answer": ""}, ""
+        if timeout is not None and timeout <= exchange.sent:
+            result = _CANCELED if traffic.is_canceled(exchange) else GAVE_UP
+            suffix = ": it has given up, but the request was still in its buffer"
+        self._pending[call.number] = call
+        self._calls.setdefault(exchange.client, []).append(str(call.number))
         self.clients[exchange.reply_to] = exchange.client
-        if text.startswith("reads "):
+        if call.op == "read":
             self._reads.append(exchange)
-        request = PlayerEvent(
+        return PlayerEvent(
             self._to_micros(exchange.sent),
-            "create" if exchange.subject.startswith(CREATE_BUCKET) else "request",
-            f"{exchange.client} {text}{',' if ' if ' in text else ''} through "
+            "request" if call.key else "create",
+            f"{exchange.client} {call.text}{',' * call.is_conditional} through "
             f"{exchange.server}{suffix}",
-            change=change,
+            change=call.build_patch(result),
             sender=exchange.client,
             receiver=exchange.server,
-            label=text.split()[0].removesuffix("s"),
+            label=call.op,
             until=self._to_micros(exchange.sent if exchange.arrived is None else exchange.arrived),
             is_lost=exchange.arrived is None,
         )
-        return [request]
 
     def _on_watch_update(self, delivery: WatchDelivery) -> PlayerEvent:
         """Build a watch update's event, numbered to sort between the surrounding calls."""
@@ -112,10 +159,7 @@ class CallReader:
         call = self._first + max(0, bisect_right(self._send_times, delivery.sent) - 1)
         number, key = f"{call}.{self._delivery_count:07}", delivery.subject.split(".", 2)[-1]
         self._calls.setdefault(delivery.client, []).append(number)
-        is_tombstone, is_lost = b"KV-Operation" in delivery.headers, delivery.received is None
-        label = (
-            f"{key} ✕" if is_tombstone else f"{key}={delivery.payload.decode('utf-8', 'replace')}"
-        )
+        label, is_lost = _label_delivery(key, delivery), delivery.received is None
         operation = {"client": delivery.client, "text": f"receives {label}", "outcome": "ok"}
         operation["answer"] = f"revision {delivery.revision}"
         change = {
@@ -134,30 +178,26 @@ class CallReader:
             is_lost=is_lost,
         )
 
-    def _on_reply(self, number: int, exchange: Exchange) -> list[PlayerEvent]:
-        call = describe(exchange)
+    def _on_reply(self, call: _ShownCall) -> list[PlayerEvent]:
+        exchange = call.exchange
         assert exchange.answered is not None
         assert exchange.received is not None
-        answer = {
-            "a reply": "done",
-            "rejected, 503": "rejected, no responders",
-        }.get(call.answer, call.answer)
-        if call.outcome == "ok" and call.request.startswith("reads "):
-            caption = f"{call.request.removeprefix('reads ')} is {answer}"
-        else:
-            caption = answer
-        change = {"operations": {str(number): {"outcome": call.outcome, "answer": answer}}}
-        received = ""
-        if number in self._abandoned:
+        reply = parse_reply(exchange.answer_headers, exchange.answer)
+        result = _describe_result(reply)
+        prefix = "" if reply.value is None else f"{call.key} is "
+        predicate = f"replies to {exchange.client}: {prefix}{result['answer']}"
+        change, received = {"operations": {str(call.number): result}}, ""
+        if call.number in self._abandoned:
             change, received = {}, f"{exchange.client} ignores the reply: it has already given up"
         reply_event = PlayerEvent(
             self._to_micros(exchange.answered),
-            "created" if exchange.subject.startswith(CREATE_BUCKET) else "answer",
-            f"{exchange.server} replies to {exchange.client}: {caption}",
+            "answer" if call.key else "created",
+            f"{exchange.server} {predicate}",
             sender=exchange.server,
             receiver=exchange.client,
-            label="ack" if answer.startswith("stored as") else "reply",
+            label="ack" if reply.revision is not None and reply.value is None else "reply",
             until=self._to_micros(exchange.received),
+            sequel=predicate,
         )
         return [
             reply_event,
@@ -165,9 +205,9 @@ class CallReader:
         ]
 
 
-def _build_call_patch(number: int, exchange: Exchange, result: Mapping[str, str]) -> StatePatch:
-    operation = {"client": exchange.client, "text": describe_request(exchange), **result}
-    return {
-        "clients": {exchange.client: {"server": exchange.server}},
-        "operations": {str(number): operation},
-    }
+def _label_delivery(key: str, delivery: WatchDelivery) -> str:
+    if b"KV-Operation" in delivery.headers or b"Nats-Marker-Reason" in delivery.headers:
+        return f"{key} ✕"
+    if b"Nats-Msg-Size" in delivery.headers:  # the consumer asked for headers only
+        return key
+    return f"{key}={delivery.payload.decode('utf-8', 'replace')}"

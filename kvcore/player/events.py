@@ -17,11 +17,14 @@ from kvcore.player.bucket import CommittedBucket
 from kvcore.player.calls import CALL_ENDS, CALL_KINDS, CallReader
 from kvcore.player.message_text import (
     MessageText,
+    add_reason,
+    describe_action,
+    describe_append,
     describe_read_check,
+    describe_refusal,
     describe_replication,
     describe_sides,
     describe_vote,
-    explain_refusal,
     format_range,
 )
 from kvcore.player.recording import PlayerEvent, Recording, RecordingOffset
@@ -39,13 +42,18 @@ _RETRY = "A retry gets through. "
 _WRITE = re.compile(r"\$KV\.(?P<bucket>[^.]+)\.")
 _READ = re.compile(r"\$JS\.API\.(STREAM\.MSG|DIRECT)\.GET\.KV_(?P<bucket>[^.]+)")
 _STATUS_TEXTS = {  # singular and plural
-    "crash": ("crashes; what it wrote stays on its disk", "crash"),
+    "crash": ("crashes; what it wrote to its disk stays there", "crash"),
     "refused": ("refuses to start with the data on its disk", "refuse to start"),
     "shut-down": ("shuts down", "shut down"),
     "power-cut": ("loses power; what it had not synced may be lost", "lose power"),
     "pause": ("is paused, and falls silent", "are paused"),
     "resume": ("resumes, and reads the messages that arrived meanwhile", "resume"),
     "start": ("starts", "start"),
+}
+_STEP_DOWN_TEXTS: dict[Field, str] = {
+    "lost quorum": "no majority answers it",
+    "saw a higher term": "it has seen a higher term",
+    "removed from the group": "it is no longer a voter",
 }
 
 
@@ -71,12 +79,16 @@ class EventReader:
         self._network_faults: set[str] = set()  # the kinds in force
         self._described: set[tuple[str, str]] = set()  # see `_omit_repetition`
         policies = [host.sync_policy for host in simulation.hosts.values()]
-        self._disk_suffix = " on disk" if set(policies) == {"always"} else ""
+        self._acks_after_fsync = set(policies) == {"always"}
         self._in_flight: dict[tuple[str, str, Field], list[PlayerEvent]] = {}
         self._beats: dict[tuple[str, str, Field], int] = {}  # offsets into `recording.beats`
         self._messages = MessageReader()
-        # The latest request, by (group, sender, receiver, RPC).
-        self._requests: dict[tuple[str, str, str, str], Mapping[str, Field]] = {}
+        # The latest vote request of a campaign, by group and candidate, then by voter.
+        self._requests = defaultdict[tuple[str, str], dict[str, tuple[Field, ...]]](dict)
+        # The latest reason, by group, sender, receiver, refused RPC and the reply's term.
+        self._refusals: dict[tuple[Field, ...], str] = {}
+        self._appended: dict[tuple[str, str], range] = {}  # the latest, by group and leader
+        self._committed: set[tuple[str, int, int]] = set()  # group, index and term
         self._votes = defaultdict[tuple[str, str], set[str]](set)  # by group and candidate
         self._acked: dict[tuple[str, int], int] = {}  # by any follower, by group and term
         self._repeated: dict[int, str] = {}  # texts of retries, shown only if they are delivered
@@ -163,6 +175,8 @@ class EventReader:
     def _add_event(self, record: Trace, kind: str, text: str = "", **options: Any) -> PlayerEvent:
         group = str(record.fields.get("group") or "")
         event = PlayerEvent(self.microseconds(record.time), kind, text, group, **options)
+        if kind in ("timeout", "candidate", "vote", "append"):
+            event.subject = record.server
         self.recording.events.append(event)
         if kind in ("fault", "heal", "start", "candidate", "election"):
             self._described.clear()
@@ -191,13 +205,13 @@ class EventReader:
                 self._on_sync(record)
             case "role" | "vote" | "append" | "truncate" | "commit" | "step-down":
                 self._on_raft_record(record)
-            case "entry" | "effect" | "reset" | "removal":
+            case "entry" | "effect" | "reset" | "removal" | "voters" | "refusal" | "log":
                 self._on_detail(record)
             case "swap":
                 rules = str(record.fields["rules"]).replace(" ", ", ")
                 self._add_event(record, "rule", f"{record.server} switches rules: {rules}")
-            case "election-timeout":
-                self._on_election_timeout(record)
+            case "election-timeout" | "campaign":
+                self._on_campaign(record)
 
     # Machines and the network.
 
@@ -214,6 +228,7 @@ class EventReader:
             groups = [group for group, server in self._replicas if server == name]
             for group in groups:
                 self._replicas[group, name].apply(record)
+                self._requests.pop((group, name), None)
             # Its disk may lack a replica. `_on_reset` restores the roles of those that it opens.
             change["groups"] = {
                 group: {"replicas": {name: {"role": None, "votes": None}}} for group in groups
@@ -223,6 +238,7 @@ class EventReader:
         fields = record.fields
         if record.kind == "heal":
             text = "The network is healed" if self._network_faults else ""
+            text = "One of the network faults ends" if "partial" in fields else text
             self._network_faults.clear()
             change: StatePatch = {"partition": None, "cuts": None}
             self._add_event(record, "heal", text, change=change)
@@ -238,6 +254,7 @@ class EventReader:
         sides = sides_of(record)
         subject = "The partition now" if "partition" in self._network_faults else "A partition"
         text = f"{subject} separates {describe_sides(sides)}"
+        text = text if len(sides) > 1 else "All servers are on the same side of the partition"
         self._network_faults.add("partition")
         pairs: dict[str, Any] = {
             name: {other: True for others in sides if others is not side for other in others}
@@ -260,23 +277,29 @@ class EventReader:
             case "role":
                 self._on_role_change(record, replica)
             case "step-down":
-                is_alone = fields.get("reason") == "lost quorum"
-                reason = "no majority answers it" if is_alone else "it has seen a higher term"
-                self._add_event(record, "step-down", f"{name} steps down as leader: {reason}")
+                reason = _STEP_DOWN_TEXTS.get(fields.get("reason"), "")
+                self._add_event(
+                    record, "step-down", add_reason(f"{name} steps down as leader", reason)
+                )
             case "vote":
-                replica.apply(record)
-                change: dict[str, Any] = {"vote": replica.voted_for, "term": replica.term}
-                text = ""  # a vote for another server is described when it is sent
-                if replica.voted_for == name:
-                    self._votes[group, name].add(name)
-                    text, change["votes"] = f"{name} votes for itself", {name: True}
-                self._add_event(record, "vote", text, change=self._build_patch(record, change))
+                self._on_vote(record, replica)
             case "append":
                 self._on_append(record, replica)
             case "truncate":
                 self._on_truncate(record, replica)
             case "commit":
                 self._on_commit(record, replica)
+
+    def _on_vote(self, record: Trace, replica: TracedReplica) -> None:
+        name, before = record.server, (replica.term, replica.voted_for)
+        replica.apply(record)
+        change: dict[str, Any] = {"vote": replica.voted_for, "term": replica.term}
+        event = self._add_event(record, "vote", change=self._build_patch(record, change))
+        # A vote for another server is described when it is sent. A restart repeats the last vote.
+        if replica.voted_for == name and before != (replica.term, name):
+            self._votes[event.group, name].add(name)
+            change["votes"] = {name: True}
+            event.text, event.sequel = f"{name} votes for itself", "votes for itself"
 
     def _build_patch(self, record: Trace, fields: StatePatch) -> StatePatch:
         group = str(record.fields["group"])
@@ -287,15 +310,14 @@ class EventReader:
         times = self.recording.timers.setdefault(group, {}).setdefault(record.server, [])
         times += self.microseconds(record.time), self.microseconds(read_int(record.fields, "at"))
 
-    def _on_election_timeout(self, record: Trace) -> None:
-        name, group = record.server, str(record.fields["group"])
-        times = self.recording.timers.get(group, {}).get(name)
+    def _on_campaign(self, record: Trace) -> None:
+        name = record.server
         if leader := record.fields.get("disconnected"):
             text = f"{name} campaigns early: its connection to the leader, {leader}, has closed"
             self._add_event(record, "campaign", text)
-        elif times and times[-2] < times[-1] <= self.microseconds(record.time):
+        elif record.kind == "election-timeout":
             self._omit_repetition(self._add_event(record, "timeout", f"{name}'s timer expires"))
-        elif self._get_replica(group, name).last <= 1:  # otherwise the leader has handed over
+        elif record.fields.get("reason") == "host":  # a transfer is described by its message
             self._add_event(record, "campaign", f"{name} campaigns at once: the bucket is new")
 
     def _on_role_change(self, record: Trace, replica: TracedReplica) -> None:
@@ -310,9 +332,8 @@ class EventReader:
         votes = self._votes.pop((group, name), ())
         if role == "leader":
             kind, text = "election", f"{name} becomes leader in term {term}"
-            if len(votes) > 1:  # a custom class may lead without an election
-                count = sum(each == group for each, _ in self._replicas)
-                text += f", with {len(votes)} of {count} votes"
+            if len(votes) > 1 and replica.voters:  # a custom class may lead without an election
+                text += f", with {len(votes)} of {len(replica.voters)} votes"
         else:
             kind, change["votes"] = role, None
             text = f"{name} starts an election in term {term}" if role == "candidate" else ""
@@ -326,7 +347,9 @@ class EventReader:
         if replica.role == "leader" and (group, record.server) in self._shortened:  # reused indexes
             change["truncated"] = dict.fromkeys(map(str, range(first, last + 1)))
         event = self._add_event(record, "append", change=self._build_patch(record, change))
-        if replica.role == "leader":  # a follower's entry appears when the arrow arrives
+        # A follower's entry appears when the arrow arrives.
+        if (replica.role, replica.term) == ("leader", term):
+            self._appended[group, record.server] = range(first, last + 1)
             label = self.recording.texts.get(group, {}).get(f"{first}.{term}", "")
             entries = f"#{first} {label}" if first == last else format_range(first, last)
             event.text = f"{record.server} appends {entries}".rstrip()
@@ -336,26 +359,35 @@ class EventReader:
     def _on_truncate(self, record: Trace, replica: TracedReplica) -> None:
         group, start = str(record.fields["group"]), read_int(record.fields, "from")
         removed = {index: term for index, term in replica.log.items() if index >= start}
-        status = (
-            "it was committed, but" if start <= replica.commit else "it was never committed, and"
-        )
+        reason = self._explain_truncation(group, removed, read_int(record.fields, "term"))
         replica.apply(record)
         change, labels = _describe_loss(removed, self.recording.texts.get(group, {}))
         change |= {"last": replica.last, "synced": replica.synced, "commit": replica.commit}
-        text = f"{record.server} truncates {labels}: {status} the leader doesn't have it"
+        text = f"{record.server} truncates {labels}: {reason}"
         self._add_event(record, "loss", text, change=self._build_patch(record, change))
+
+    def _explain_truncation(self, group: str, removed: Mapping[int, int], term: int) -> str:
+        """Describe removed entries; a learner's rule may remove some that the leader has."""
+        count = sum((group, *entry) in self._committed for entry in removed.items())
+        status = "it was committed" if count == len(removed) else "part of it was committed"
+        status = status if count else "it was not committed"
+        for (of, _), leader in self._replicas.items():
+            is_leader = (of, leader.role, leader.term) == (group, "leader", term)
+            if is_leader and removed.items().isdisjoint(leader.log.items()):
+                return f"{status}, {'but' if count else 'and'} the leader doesn't have it"
+        return status
 
     def _on_commit(self, record: Trace, replica: TracedReplica) -> None:
         group, index = str(record.fields["group"]), read_int(record.fields, "index")
         term = replica.log.get(index, 0)
         label = self.recording.texts.get(group, {}).get(f"{index}.{term}", "")
+        indexes = range(replica.commit + 1, index + 1)
+        self._committed.update((group, each, replica.log.get(each, 0)) for each in indexes)
         replica.apply(record)
         change = self._build_patch(record, {"commit": index})
-        if (index, label) == (1, "members"):  # every log begins with it
-            shared = "", record.server, " create their replicas of the bucket"
-            text = f"{record.server} creates its replica of the bucket"
-            self._add_event(record, "replica", text, change=change, shared=shared)
-        elif self._buckets[group].effects.get(index, {}).get("term") == term:
+        if not indexes:  # the replica started with this commit index
+            self._add_event(record, "learn", change=change)
+        elif replica.role != "leader":
             fact = f"that #{index} is committed"
             text, shared = f"{record.server} learns {fact}", ("", record.server, f" learn {fact}")
             event = self._add_event(record, "learn", text, change=change, shared=shared)
@@ -364,29 +396,39 @@ class EventReader:
                 event.sender, event.receiver = source.sender, source.receiver
                 event.label, event.until = f"#{index} committed", event.at
         else:
-            kind, reason = self._explain_commit(group, index, term, replica.term)
+            kind, reason = self._explain_commit(group, index, replica)
             text = f"{record.server} commits #{index} {label}".rstrip() + reason
             self._commits[group] = self._add_event(record, kind, text, change=change)
 
-    def _explain_commit(self, group: str, index: int, term: int, now_term: int) -> tuple[str, str]:
+    def _explain_commit(self, group: str, index: int, leader: TracedReplica) -> tuple[str, str]:
         """Return a commit's event kind and reason; a learner's rule may not wait for a majority."""
         replicas = {name: each for (of, name), each in self._replicas.items() if of == group}
         if len(replicas) == 1:
             return "commit", ": there is only one replica"
-        holders = [name for name, replica in replicas.items() if replica.log.get(index) == term]
-        if 2 * len(holders) <= len(replicas):
+        voters, term = leader.voters, leader.log.get(index)
+        holders = [n for n, each in replicas.items() if n in voters and each.log.get(index) == term]
+        if not holders:
+            return "commit", ""
+        if len(voters) == 1:
+            return "commit", f": {voters[0]} is the only voter"
+        if 2 * len(holders) <= len(voters):
             verb = "has" if len(holders) == 1 else "have"
-            return "minority commit", f", though only {' and '.join(holders)} {verb} it"
-        if self._acked.get((group, now_term), index) < index:
+            among = "" if len(voters) == len(replicas) else " among the voters"
+            return "minority commit", f", though only {' and '.join(holders)}{among} {verb} it"
+        if self._acked.get((group, leader.term), index) < index:
             return "early commit", ", though no follower has confirmed it yet"
         synced = [name for name in holders if replicas[name].synced >= index]
-        suffix = self._disk_suffix if 2 * len(synced) > len(replicas) else ""
+        suffix = self._find_disk_suffix(leader) if 2 * len(synced) > len(voters) else ""
         return "commit", f": a majority has it{suffix}"
+
+    def _find_disk_suffix(self, replica: TracedReplica) -> str:
+        return " on disk" if self._acks_after_fsync and not replica.is_in_memory else ""
 
     def _on_sync(self, record: Trace) -> None:
         changed = {}
         for (group, server), replica in self._replicas.items():
-            if server == record.server and replica.synced != replica.last:
+            is_behind = replica.synced != replica.last and not replica.is_in_memory
+            if server == record.server and is_behind:
                 replica.apply(record)
                 changed[group] = {"replicas": {server: {"synced": replica.last}}}
         if changed:
@@ -407,6 +449,16 @@ class EventReader:
                     texts[entry_id] = _REJECTED + texts.get(entry_id, "").removeprefix(_REJECTED)
             case "reset":
                 self._on_reset(record, group)
+            case "voters":
+                replica = self._get_replica(group, record.server)
+                replica.apply(record)
+                patch = self._build_patch(record, {"voters": len(replica.voters)})
+                self._add_event(record, "voters", change=patch)
+            case "log":  # `_on_reset` has the entries
+                self._get_replica(group, record.server).is_in_memory = "in_memory" in fields
+            case "refusal":
+                key = group, record.server, fields["to"], fields["rpc"], fields["term"]
+                self._refusals[key] = describe_refusal(fields)
             case "removal":
                 self._replicas.pop((group, record.server), None)
                 change = {"replicas": {record.server: None}, "values": self._revert_lost(group)}
@@ -424,7 +476,7 @@ class EventReader:
     def _on_reset(self, record: Trace, group: str) -> None:
         name, cause = record.server, record.fields["cause"]
         replica = self._get_replica(group, name)
-        before = dict(replica.log)
+        before, synced = dict(replica.log), replica.synced
         replica.apply(record)
         lost = {index: term for index, term in before.items() if replica.log.get(index) != term}
         change, labels = _describe_loss(lost, self.recording.texts[group])
@@ -433,9 +485,13 @@ class EventReader:
         change |= {"last": replica.last, "synced": replica.synced, "commit": replica.commit}
         if cause == "start":
             kind = "loss" if lost else "learn"
-            text = f"{name} has lost {labels}, which had not reached its disk" if lost else ""
+            text = f"{name} has lost {labels}" if lost else ""
             self._restore_role(record, group)
             if lost:
+                if replica.is_in_memory:
+                    text += ", which it kept only in memory"
+                elif min(lost) > synced:
+                    text += ", which had not reached its disk"
                 self._shortened.add((group, name))
         else:
             change["truncated"] = None
@@ -443,6 +499,10 @@ class EventReader:
             kind, text = "snapshot", f"{name} {action} to catch up with the leader"
         patch = {"replicas": {name: change}, "values": self._revert_lost(group)}
         self._add_event(record, kind, text, change={"groups": {group: patch}})
+        if record.fields.get("is_new"):
+            shared = "", name, " create their replicas of the bucket"
+            text = f"{name} creates its replica of the bucket"
+            self._add_event(record, "replica", text, shared=shared)
 
     def _restore_role(self, record: Trace, group: str) -> None:
         start = self._starts.get(record.server)
@@ -461,13 +521,13 @@ class EventReader:
         if not message.rpc:
             self._on_forward(message)
             return
-        request = message.group, message.sender, message.receiver, message.rpc
-        before, self._requests[request] = self._requests.get(request, {}), message.fields
         if message.rpc == "RequestVote":
             event = self._add_message(message, message.rpc, describe_vote(message, ""))
-            if all(before.get(key) == message.fields[key] for key in ("term", "pre", "last_index")):
-                # Hide a partitioned server's endless retries.
-                self._repeated[id(event)], event.text = event.text, ""
+            asked = self._requests[message.group, message.sender]
+            request = tuple(message.fields[key] for key in ("term", "pre", "last_index"))
+            if asked.get(message.receiver) == request:  # hide a partitioned server's many retries
+                self._repeated[id(event)], event.text, event.sequel = event.text, "", ""
+            asked[message.receiver] = request
         elif message.rpc == "VoteReply":
             self._omit_repetition(self._add_vote_reply(message))
         elif not message.is_empty:
@@ -493,29 +553,36 @@ class EventReader:
         return event
 
     def _on_replication(self, message: TracedMessage) -> None:
-        key = message.group, message.receiver, message.sender, "AppendEntries"
-        term = read_int(self._requests.get(key, message.fields), "term")
-        is_stale = term < read_int(message.fields, "term")
-        refusal = f"term {term} is over" if is_stale else "their logs don't match yet"
+        key = message.group, message.sender
+        if message.rpc == "AppendEntries":
+            words = describe_append(message, self._appended.get(key, range(0)))
+        else:
+            suffix = self._find_disk_suffix(self._get_replica(*key))
+            words = describe_replication(
+                message, suffix, self._get_refusal(message, "AppendEntries")
+            )
         self._acked.setdefault((message.group, read_int(message.fields, "term")), 0)
         kind = message.rpc if message.fields.get("ok", True) else f"refused {message.rpc}"
-        self._add_message(message, kind, describe_replication(message, self._disk_suffix, refusal))
+        self._add_message(message, kind, words)
+
+    def _get_refusal(self, reply: TracedMessage, rpc: str) -> str:
+        """Return the recorded reason for a "no". A custom Raft class records none."""
+        key = reply.group, reply.sender, reply.receiver, rpc, reply.fields["term"]
+        return self._refusals.get(key, "")
 
     def _add_vote_reply(self, message: TracedMessage) -> PlayerEvent:
         group, voter, candidate = message.group, message.sender, message.receiver
         if message.fields["ok"]:
             event = self._add_message(message, message.rpc, describe_vote(message, ""))
-            role = self._get_replica(group, candidate).role
-            if message.fields["pre"] and role != "pre-candidate":
+            replica = self._get_replica(group, candidate)
+            if message.fields["pre"] and replica.role != "pre-candidate":
                 event.text = ""  # the pre-vote is already decided
-            elif role == "leader":
+            elif (replica.role, replica.term) == ("leader", message.fields["term"]):
                 event.text, event.shared = f"{event.text}, which has already won", ()
             return event
-        request = self._requests.get((group, candidate, voter, "RequestVote"))
-        replica = self._get_replica(group, voter)
-        reason = explain_refusal(replica, candidate, request) if request else ""
+        reason = self._get_refusal(message, "PreVote" if message.fields["pre"] else "RequestVote")
         event = self._add_message(message, VOTE_REJECTED, describe_vote(message, reason))
-        refusals = {candidate: {"refusals": {voter: reason or "no"}}}
+        refusals = {candidate: {"refusals": {voter: reason}}}
         event.change = {"groups": {group: {"replicas": refusals}}}
         return event
 
@@ -533,7 +600,7 @@ class EventReader:
             own, other = (self._replicas.get((group, n), TracedReplica()) for n in (sender, to))
             # Routing also sends copies to other subscribed servers, which ignore them.
             if own.role != "leader" and other.role == "leader" and other.term >= own.term:
-                words = MessageText(label, f"{sender} forwards the {label} to the leader, {to}")
+                words = describe_action(label, sender, f"forwards the {label} to the leader, {to}")
                 self._add_message(message, "forward", words).group = group
 
     def _on_delivery(self, record: Trace) -> None:
@@ -559,6 +626,7 @@ class EventReader:
                 self._count_reply(record, message)
             elif not is_lost and message.rpc == "AppendEntries":
                 self._appends[message.group, message.receiver] = message
+                self._requests.pop((message.group, message.receiver), None)
 
     def _count_reply(self, arrival: Trace, message: TracedMessage) -> None:
         """Count a vote or an ack that has reached its receiver."""

@@ -1,42 +1,41 @@
-"""The player's text for Raft messages and client requests."""
+"""The player's text for Raft messages."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from kvcore.player.call_text import describe
-from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.peer_messages import TracedMessage
-from kvcore.sim.tracing.traced_replica import TracedReplica
-from kvcore.trace import Field, read_int
+from kvcore.trace import Field
 
-GAVE_UP = {"outcome": "unknown", "answer": "timed out"}  # the result of an abandoned call
-CREATE_BUCKET = "$JS.API.STREAM.CREATE.KV_"
-
-
-def describe_request(exchange: Exchange) -> str:
-    """Describe a client's request, or return "" for an API call that the player omits."""
-    if exchange.subject.startswith(CREATE_BUCKET):
-        return f"creates the bucket {exchange.subject.removeprefix(CREATE_BUCKET)}"
-    text = describe(exchange).request.replace(" if it is still #", " if it is still revision ")
-    return "" if text.startswith("asks ") else text
-
-
-def describe_timeout(exchange: Exchange) -> str:
-    """Describe that a client stopped waiting for a reply."""
-    operation = describe_request(exchange).split()[0].removesuffix("s")
-    return f"{exchange.client} times out: the outcome of its {operation} is unknown"
+_REFUSAL_TEXTS: dict[Field, str] = {  # by the reason that Raft reported
+    "stale term": "it is already in term {term}",
+    "lost log": "it has lost its log",
+    "no log": "it has no log yet",
+    "leader": "it was still the leader when it read the request",
+    "active leader": "it has recently heard from the leader, {other}",
+    "custom rule": "its custom vote rule says no",
+    "voted": "its vote in term {term} went to {other}",
+    "newer log": "its log is newer than {to}'s",
+    "newer lost log": "the log that it has lost was newer than {to}'s",
+    "mismatch": "their logs don't match yet",
+}
 
 
 class MessageText(NamedTuple):
-    """An arrow's label, its caption, and the caption's plural (see `PlayerEvent.shared`)."""
+    """An arrow's label, and the forms of its caption (see `PlayerEvent`)."""
 
     label: str
     text: str
     shared: tuple[str, ...] = ()
+    sequel: str = ""
 
 
 def _fan_out(label: str, before: str, receiver: str, after: str = "") -> MessageText:
     return MessageText(label, f"{before}{receiver}{after}", (before, receiver, after))
+
+
+def describe_action(label: str, sender: str, predicate: str) -> MessageText:
+    """Describe a message with a caption that can continue a sentence about its sender."""
+    return MessageText(label, f"{sender} {predicate}", sequel=predicate)
 
 
 def _fan_in(label: str, sender: str, singular: str, plural: str) -> MessageText:
@@ -65,27 +64,34 @@ def describe_vote(message: TracedMessage, refusal: str) -> MessageText:
     if message.rpc == "RequestVote" and is_pre:
         return _fan_out("pre-vote?", f"{sender} asks ", to, ": would you vote for me?")
     if message.rpc == "RequestVote":
-        return _fan_out("vote for me?", f"{sender} asks ", to, " to vote for it")
+        words = _fan_out("vote for me?", f"{sender} asks ", to, " to vote for it")
+        return words._replace(sequel="asks ")
     if not message.fields["ok"]:
-        return MessageText("no", f"{sender} refuses to vote for {to}{refusal and ': '}{refusal}")
+        action = f"refuses {to}'s pre-vote" if is_pre else f"refuses to vote for {to}"
+        return MessageText("no", add_reason(f"{sender} {action}", refusal))
     if is_pre:
         return _fan_in("I would", sender, f"would vote for {to}", f"would vote for {to}")
     return _fan_in("vote", sender, f"votes for {to}", f"vote for {to}")
 
 
+def describe_append(message: TracedMessage, appended: range) -> MessageText:
+    """Describe an AppendEntries; `appended` holds the indexes that its sender appended last."""
+    indexes = format_range(message.indexes[0], message.indexes[-1])
+    words = _fan_out(f"append {indexes}", f"{message.sender} sends {indexes} to ", message.receiver)
+    is_same_entry = len(appended) == 1 and appended == message.indexes
+    return words._replace(sequel=f"sends {'it' if is_same_entry else indexes} to ")
+
+
 def describe_replication(message: TracedMessage, disk_suffix: str, refusal: str) -> MessageText:
-    """Describe any other Raft message; `refusal` is the reason to give for a rejected append."""
+    """Describe any other Raft message; `refusal` is the reason for a "no", if it is known."""
     sender, to, fields = message.sender, message.receiver, message.fields
     match message.rpc:
-        case "AppendEntries":
-            indexes = format_range(message.indexes[0], message.indexes[-1])
-            return _fan_out(f"append {indexes}", f"{sender} sends {indexes} to ", to)
         case "AppendReply" if fields["ok"]:
             entry = f"#{fields['index']}{disk_suffix}"
             forms = f"tells {to} that it has {entry}", f"tell {to} that they have {entry}"
             return _fan_in(f"have #{fields['index']}", sender, *forms)
         case "AppendReply":
-            return MessageText("no", f"{sender} rejects a message from {to}: {refusal}")
+            return MessageText("no", add_reason(f"{sender} rejects a message from {to}", refusal))
         case "InstallSnapshot":
             return _fan_out("snapshot", f"{sender} sends a snapshot at #{fields['index']} to ", to)
         case "SnapshotReply":
@@ -103,18 +109,11 @@ def describe_read_check(message: TracedMessage) -> MessageText:
     return _fan_in("yes", sender, f"confirms that {to} leads", f"confirm that {to} leads")
 
 
-def explain_refusal(voter: TracedReplica, candidate: str, request: Mapping[str, Field]) -> str:
-    """Infer from a voter's log and vote why it refused a request; return "" if they don't say."""
-    own = voter.log.get(voter.last, 0), voter.last
-    term = read_int(request, "term")
-    if own[0] >= term:
-        return f"term {term} has already had its election"
-    if own > (read_int(request, "last_term"), read_int(request, "last_index")):
-        return f"its log is newer than {candidate}'s"
-    if voter.term > term:
-        return f"it is already in term {voter.term}"
-    if voter.term == term and voter.voted_for not in ("", candidate):
-        return f"its vote in term {term} went to {voter.voted_for}"
-    if voter.role == "leader":
-        return "it is the leader itself"
-    return "it has recently heard from a leader" if request["pre"] and voter.last else ""
+def describe_refusal(fields: Mapping[str, Field]) -> str:
+    """Return the reason in a `refusal` record as a clause, or "" if it has none."""
+    return _REFUSAL_TEXTS.get(fields["reason"], "").format_map(fields)
+
+
+def add_reason(text: str, reason: str) -> str:
+    """Append a reason to a caption, if one was recorded."""
+    return f"{text}: {reason}" if reason else text

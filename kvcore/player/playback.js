@@ -102,12 +102,12 @@ class Playback {
     return countUpTo(events.length, (index) => events[index].at, at);
   }
 
-  // Return the heartbeats and their replies that were sent after `since`, oldest first.
-  beats(since) {
+  // Return the heartbeats and their replies that were sent from `since` to `end`, oldest first.
+  beats(since, end = this.at) {
     const { beats, servers } = this.recording;
     const found = [];
     let index = countUpTo(beats.length / 4, (i) => beats[i * 4], since) * 4;
-    for (; beats[index] <= this.at; index += 4) {
+    for (; beats[index] <= end; index += 4) {
       const [, until, from, to] = beats.slice(index, index + 4);
       found.push({ from: servers[from], to: servers[to], lost: until === -1 });
     }

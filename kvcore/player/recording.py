@@ -35,6 +35,9 @@ class PlayerEvent(Struct):
     is_lost: bool = False
     # The text's plural as (before, name, after). Events that differ only in name share a caption.
     shared: tuple[str, ...] = ()
+    subject: str = ""  # the server that acts; a message's is its sender
+    # The text without its subject, to continue a sentence. With `shared`, it replaces `before`.
+    sequel: str = ""
 
     def as_json(self) -> dict[str, Any]:
         """Return the event as a JSON object, omitting empty fields."""
@@ -50,6 +53,8 @@ class PlayerEvent(Struct):
             "until": self.until,
             "lost": self.is_lost,
             "shared": self.text and self.shared,
+            "subject": self.text and self.subject,
+            "sequel": self.text and self.sequel,
         }
         required = ("at", "kind")
         return {name: value for name, value in fields.items() if value or name in required}

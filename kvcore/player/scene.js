@@ -144,7 +144,7 @@ class Scene {
   // Return a server's style, its role in words, and a remark.
   labelServer(name) {
     const status = this.playback.status(name);
-    const { role = "no replica", votes = {} } = this.replicas[name] ?? {};
+    const { role = "no replica", votes = {}, voters } = this.replicas[name] ?? {};
     if (status !== "up")
       return [
         "down",
@@ -156,12 +156,7 @@ class Scene {
     if (role === "pre-candidate")
       return ["campaigns", role, this.hasTimerExpired(name) ? "" : "wants to lead"];
     if (role !== "candidate") return ["follows", role, ""];
-    const coming = this.replicas[name].last === 1 && this.playback.recording.timers[this.group]; // a new bucket's replicas
-    return [
-      "campaigns",
-      role,
-      `${Object.keys(votes).length} of ${Object.keys({ ...this.replicas, ...coming }).length} votes`,
-    ];
+    return ["campaigns", role, voters ? `${Object.keys(votes).length} of ${voters} votes` : ""];
   }
 
   renderServer(name) {
@@ -181,22 +176,23 @@ class Scene {
     if (!replica.role) return `${name} is up and has no replica of this log.`;
     const log = `Its log ends at #${replica.last ?? 0}; its commit index is ${replica.commit ?? 0}.`;
     const votes = Object.keys(replica.votes ?? {}).join(", ");
+    const isTimed = this.playback.timer(this.group, name)?.left > 0;
     const roles = {
       leader: `${name} is the leader in term ${replica.term}${votes ? `, elected by ${votes}` : ""}: it decides the order of all writes.`,
       candidate: `${name} is a candidate in term ${replica.term}. Votes received: ${votes || "none"}.`,
       "pre-candidate": `${name} has no leader. In a pre-vote, it asks the others whether they would vote for it.`,
-      follower: `${name} is a follower in term ${replica.term}${replica.vote ? `; its last vote went to ${replica.vote}` : ""}. If its election timer expires, it starts an election.`,
+      follower: `${name} is a follower in term ${replica.term}${replica.vote ? `; its last vote went to ${replica.vote}` : ""}.${isTimed ? " If its election timer expires, it campaigns." : ""}`,
     };
     const refusals = Object.entries(replica.refusals ?? {}).map(
-      ([other, why]) => `${other} rejected its vote request${why === "no" ? "" : `: ${why}`}. `,
+      ([other, why]) => `${other} rejected its vote request${why && `: ${why}`}. `,
     );
     const successor = this.successorOf(name);
-    const replaced = `${name} still believes that it is the leader of term ${replica.term}. But ${successor} was elected in term ${this.replicas[successor]?.term}: no write that ${name} accepts now can be committed.`;
+    const replaced = `${name} still believes that it is the leader of term ${replica.term}. But ${successor} was elected in term ${this.replicas[successor]?.term}: under Raft's rules, no write that ${name} accepts now can be committed.`;
     return `${successor ? replaced : roles[replica.role]} ${refusals.join("")}${log}`;
   }
 
   hasTimerExpired(name) {
-    return this.step.kind === "timeout" && subjectOf(this.step.events[0]) === `${name}'s`;
+    return this.step.kind === "timeout" && this.step.events[0].subject === name;
   }
 
   renderTimer(name) {
@@ -254,11 +250,10 @@ class Scene {
     const calls = Object.entries(operations)
       .filter(([, call]) => call.client === name)
       .sort(([a], [b]) => a - b);
-    const { text = "", outcome = "ok", answer = "" } = calls.at(-1)?.[1] ?? {};
+    const call = calls.at(-1)?.[1] ?? {};
+    const { text = "", shortText = text, outcome = "ok", answer = "", shortAnswer = answer } = call;
     const [sign, color] = OUTCOMES[outcome];
-    const result = answer
-      ? `${sign} ${answer.replace("stored as revision", "acked, rev").replace("rejected, ", "")}`
-      : text && "waiting …";
+    const result = answer ? `${sign} ${shortAnswer}` : text && "waiting …";
     const faults = this.processFaults(name);
     const title = faults
       ? `× ${name}: ${faults}`
@@ -271,7 +266,7 @@ class Scene {
     return html`<g ${selectable(`client ${name}`, description, this.chosen === `client ${name}`)} ${moveToCorner(this.places[name])} text-anchor="middle">
       <rect width="${CLIENT.width}" height="${CLIENT.height}" rx="14" class="card ${color}-edge ${outcome === "unknown" ? "dotted" : ""}"/>
       <text x="${CLIENT.width / 2}" y="15" class="bold ${faults ? "lost" : "client"}">${clip(title, LABEL_FONT)}</text>
-      <text x="${CLIENT.width / 2}" y="28" class="small">${clip(text.replace(/^creates the /, "creates "), "11px")}</text>
+      <text x="${CLIENT.width / 2}" y="28" class="small">${clip(shortText, "11px")}</text>
       <text x="${CLIENT.width / 2}" y="41" class="small ${color}">${clip(result, "11px")}</text></g>`;
   }
 

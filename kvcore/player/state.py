@@ -3,12 +3,14 @@
     machines    {"n1": {"state": "up"}}
     clients     {"app": {"server": "n1"}}
     processes   {"app1": {"state": "paused", "isPartitioned": true}}    simulated applications
-    operations  {"4": {"client": "app", "text": "puts a=1", "outcome": "unknown", "answer": ""}}
+    operations  {"4": {"client": "app", "text": "puts a=1", "outcome": "ok",
+                 "answer": "stored as revision 1",
+                 "shortAnswer": "acked, rev 1"}}    like "shortText", optional, for the card
     partition   {"n1": {"n2": true}}            nothing passes between these two
     cuts        {"n1": {"n2": true}}            what n1 sends to n2 is lost
     groups      {"KV_config": {"replicas": {"n1": {"role": "leader", "term": 2, "vote": "n1",
-                 "votes": {"n1": true}, "refusals": {"n3": "it still hears from a leader"},
-                 "last": 5, "commit": 4, "synced": 5,
+                 "votes": {"n1": true}, "refusals": {"n3": "its log is newer than n1's"},
+                 "voters": 3, "last": 5, "commit": 4, "synced": 5,
                  "log": {"5": 2},               the term of each entry, by its index
                  "truncated": {"5": 1}}},
                  "values": {"color": "red"}}}

@@ -21,12 +21,13 @@ const SAME_SUBJECT = dictionary({
   vote: "RequestVote",
   append: "AppendEntries",
 });
+// Their labels name entries or values, which don't make the event a new pattern.
+const VARYING_LABELS = ["AppendEntries", "AppendReply", "learn", "watch"];
 const RELAYS = dictionary({ request: "forward", "forwarded answer": "answer" });
 
 const listNames = (names) =>
   [names.slice(0, -1).join(", "), names.at(-1)].filter(Boolean).join(" and ");
 const readingMs = (caption) => Math.min(6000, Math.max(1500, 500 + 45 * caption.length));
-const subjectOf = (event) => event.text.split(" ", 1)[0];
 const isAlike = (a, b) =>
   a.shared && b.shared && a.shared[0] === b.shared[0] && a.shared[2] === b.shared[2];
 // A wait starts slowly enough to watch the timers, and then speeds up.
@@ -36,8 +37,9 @@ const waitToVirtual = (ms) => Math.round(WAIT_MICROSECONDS * Math.expm1(ms / 220
 function continuesStep(last, event) {
   if (event.at - last.at > BURST_MICROSECONDS) return false;
   if (isAlike(last, event) || last.text === event.text) return true;
+  if (!event.sequel) return false;
   if (RELAYS[last.kind] === event.kind) return last.to === event.from && last.until === event.at;
-  return SAME_SUBJECT[last.kind] === event.kind && subjectOf(last) === subjectOf(event);
+  return SAME_SUBJECT[last.kind] === event.kind && last.subject === (event.subject ?? event.from);
 }
 
 function writeCaption(events) {
@@ -46,11 +48,9 @@ function writeCaption(events) {
     const names = [
       ...new Set(events.filter((event) => isAlike(head, event)).map((event) => event.shared[1])),
     ];
-    const text =
-      names.length > 1 ? head.shared[0] + listNames(names.sort()) + head.shared[2] : head.text;
-    if (!index) return text;
-    const entry = heads[0].text.match(/#\d+(?= |$)/)?.[0];
-    return text.slice(subjectOf(head).length + 1).replace(`sends ${entry} `, "sends it ");
+    const rest = head.shared ? listNames(names.sort()) + head.shared[2] : "";
+    if (index) return head.sequel + rest;
+    return names.length > 1 ? head.shared[0] + rest : head.text;
   });
   const sentence = RELAYS[events[0].kind] ? clauses.join(", which ") : listNames(clauses);
   return `${sentence}${/[.?]$/.test(sentence) ? "" : "."}${describeLosses(events)}`;
@@ -154,7 +154,8 @@ function markRoutine(steps, clicks, pace) {
       click,
       kind,
       lost,
-      kind === "log" ? text.replace(/\d+/g, "") : kind === "watch" || label.replace(/#.*/, ""),
+      // An application's log lines are alike if only their numbers differ.
+      kind === "log" ? text.replace(/\d+/g, "") : VARYING_LABELS.includes(kind) || label,
     ];
     const isEnd = !events.length && !step.isRace;
     isSetup =
@@ -170,9 +171,11 @@ function markRoutine(steps, clicks, pace) {
 }
 
 function summarize(steps) {
-  if (steps[0].skip === "setup") return "Fast-forward: a new bucket gets its first leader.";
-  const count = steps.filter((step) => step.kind === "request").length;
-  const isCampaign = steps.some((step) => /Vote|candidate|timeout/.test(step.kind));
+  const kinds = steps.map((step) => step.kind);
+  if (steps[0].skip === "setup" && kinds.includes("election"))
+    return "Fast-forward: a new bucket gets its first leader.";
+  const count = kinds.filter((kind) => kind === "request").length;
+  const isCampaign = kinds.some((kind) => /Vote|candidate|timeout/.test(kind));
   const topics = [
     count && `${count} client request${count > 1 ? "s" : ""}`,
     isCampaign && "campaigning",
@@ -225,7 +228,7 @@ function timeInStep(step, next, elapsed) {
 }
 
 // Return the caption of a wait, which depends on the current state.
-function describeWait(playback, group, { isRace }) {
+function describeWait(playback, group, { isRace, start, at }) {
   const replicas = playback.replicas(group);
   const running = playback.recording.servers.filter(
     (name) => replicas[name]?.role && playback.status(name) === "up",
@@ -234,7 +237,14 @@ function describeWait(playback, group, { isRace }) {
   const unled = running.filter(
     (name) => !leaders.includes(name) && leaders.every((leader) => playback.isCut(leader, name)),
   );
-  const followers = running.filter((name) => !leaders.includes(name) && !unled.includes(name));
+  const beats = playback.beats(start, at).filter(({ from, lost }) => from === leaders[0] && !lost);
+  const followers = running.filter(
+    (name) =>
+      replicas[name].role === "follower" &&
+      replicas[name].term === replicas[leaders[0]]?.term &&
+      !unled.includes(name) &&
+      beats.some(({ to }) => to === name),
+  );
   const timed = unled.filter(
     (name) => replicas[name].role === "follower" && playback.timer(group, name),
   );
@@ -247,7 +257,7 @@ function describeWait(playback, group, { isRace }) {
   if (waiting.length)
     return `There is still no reply for ${listNames([...new Set(waiting.map((call) => call.client))])}.`;
   if (!running.length) return "No replica of this bucket is running.";
-  if (!leaders.length) return "There is no leader, so no write can be committed.";
+  if (!leaders.length) return "No leader is running, so no write can be committed.";
   if (leaders.length > 1) return `${listNames(leaders)} each believe that they lead.`;
   const rest = unled.length ? ` It can't reach ${listNames(unled)}.` : "";
   return `${leaders[0]} is the leader${followers.length ? `, and its heartbeats keep ${listNames(followers)} following it` : ""}.${rest}`;

@@ -50,7 +50,9 @@ def cluster_overview(
         _draw_disk(canvas, y, log, [entry for entry in committed if entry.index > log.last_index])
         if log.name == client_at:
             canvas.rect(_LINK_X - 3, y + 13, 6, 10, "ground")  # a crossing, not a junction
-            if log.role == "follower" and any(each.role == "leader" for each in logs):
+            leaders = [each.name for each in logs if each.role == "leader" and not each.down]
+            can_reach = any((log.name, leader) not in blocked for leader in leaders)
+            if describe_server(log, logs) == "follower" and can_reach:
                 note = "forwards requests to the leader"
                 canvas.text(_PROCESS_X, y + _ROW_HEIGHT + 12, note, "small client")
             canvas.arrow((_LEFT + _CLIENT_WIDTH + 2, y + 18), (_PROCESS_X - 3, y + 18), "client")

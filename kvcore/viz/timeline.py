@@ -30,7 +30,13 @@ from kvcore.viz.spacetime import (
 
 _REPLY_RPCS = ("VoteReply", "AppendReply", "SnapshotReply")
 _OUTAGE_LABELS = {"crash": "down", "power-cut": "without power", "pause": "paused"}
-_ENDS_ROLE = ("role", "crash", "power-cut")
+_ENDS_PROCESS = ("crash", "power-cut", "shut-down")
+_ENDS_ROLE = ("role", "removal", *_ENDS_PROCESS)
+_ENDS_OUTAGE = ("start", "resume", *_ENDS_PROCESS)
+_CAMPAIGN_LABELS: dict[Field, str] = {
+    "host": "campaigns: new bucket",
+    "transfer": "campaigns: leadership transfer",
+}
 
 
 def timeline_of(
@@ -70,7 +76,7 @@ def timeline_of(
         ),
         outages=tuple(
             Outage(record.server, start, stop, _OUTAGE_LABELS[record.kind])
-            for record, start, stop in find_spans(on_lanes, _OUTAGE_LABELS, ["start", "resume"])
+            for record, start, stop in find_spans(on_lanes, _OUTAGE_LABELS, _ENDS_OUTAGE)
         ),
         marks=tuple(
             TimelineMark(record.server, to_ms(record.time), label, record.kind == "truncate")
@@ -88,11 +94,16 @@ def add_fsyncs(
     to_ms = _TimeWindow(since, until).to_ms
     unsynced: dict[str, float] = {}  # by server, the time of its first append since an fsync
     writes, marks = [], list(timeline.marks)
+    is_in_memory = False
     for record in records:
-        if not since <= record.time <= until or record.fields.get("group", group) != group:
+        if record.time > until or record.fields.get("group", group) != group:
+            continue
+        if record.kind == "log":
+            is_in_memory = "in_memory" in record.fields
+        if record.time < since:
             continue
         server, at = record.server, to_ms(record.time)
-        if record.kind == "append":
+        if record.kind == "append" and not is_in_memory:
             unsynced.setdefault(server, at)
         elif record.kind == "commit":
             marks.append(TimelineMark(server, at, f"commits #{record.fields['index']}"))
@@ -170,6 +181,8 @@ def _label_mark(record: Trace) -> str:
     match record.kind:
         case "election-timeout":
             return "campaigns early" if "disconnected" in record.fields else "election timeout"
+        case "campaign":
+            return _CAMPAIGN_LABELS.get(record.fields.get("reason"), "campaigns")
         case "step-down":
             reason = record.fields.get("reason")
             return f"steps down: {reason}" if reason else "steps down"

@@ -7,6 +7,7 @@ import pytest
 from kvcore import limits
 from kvcore.player.state import apply
 from kvcore.sim.faults.nemesis import OPERATIONAL_FAULTS
+from tests.support.caption_claims import check_captions
 from tests.support.observed_run import GROUP, label_write, observe_run
 
 SERVER_FAULTS = {"crash": 2, "power-cut": 2, "pause": 1, "disk": 1}
@@ -85,6 +86,9 @@ def check_run(name, seed):
     run = observe_run(seed=seed, **SETTINGS[name])
     assert_servers_match(run)
     assert_calls_match(run)
+    assert {holds for _, holds in check_captions(run)} == {True}, [
+        text for text, holds in check_captions(run) if not holds
+    ]
     return run
 
 

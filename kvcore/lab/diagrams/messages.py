@@ -1,6 +1,7 @@
 """Draw the messages of a bucket's clients and replicas over time."""
 
 from collections.abc import Iterator, Sequence
+from heapq import merge
 
 from msgspec.structs import replace
 
@@ -77,8 +78,9 @@ def collect_timeline(simulation: Simulation, bucket: str, start: Nanos, end: Nan
     """Return a bucket's events in an interval, with the lanes grouped by side of a partition."""
     calls = list(_find_calls(simulation, bucket, start, end))
     operations = [_annotate(call, calls, start) for call in calls]
+    removals = (record for record in simulation.records.history() if record.kind == "removal")
     events = timeline_of(
-        simulation.records,
+        merge(simulation.records, removals, key=lambda record: record.time),
         group_name(bucket),
         servers=tuple(simulation.hosts),
         since=start,
@@ -91,9 +93,20 @@ def collect_timeline(simulation: Simulation, bucket: str, start: Nanos, end: Nan
         events = add_forwarded(
             events, simulation.records, start, end, requests=requests, replies=replies
         )
+    events = replace(events, operations=tuple(_hold(call, events) for call in events.operations))
     if any(call.end is None for call in operations):
         events = replace(events, min_span=(end - start) / MILLISECOND_NS)
     return replace(events, lanes=_order_lanes(events, tuple(simulation.hosts)))
+
+
+def _hold(call: TimelineCall, events: Timeline) -> TimelineCall:
+    """Don't draw a request as lost while it waits in the socket of a paused server."""
+    is_held = call.reached is None and any(
+        (outage.server, outage.label, outage.end) == (call.server, "paused", None)
+        and outage.start <= call.start
+        for outage in events.outages
+    )
+    return replace(call, is_in_flight=call.is_in_flight or is_held)
 
 
 def _order_lanes(events: Timeline, hosts: Sequence[str]) -> tuple[str, ...]:
@@ -114,6 +127,7 @@ class _Call(FrozenStruct):
     reply: KeyReply
     is_in_flight: bool
     gave_up: Nanos | None
+    is_canceled: bool
 
     @property
     def revision(self) -> int:
@@ -130,6 +144,7 @@ class _Call(FrozenStruct):
 
 def _find_calls(simulation: Simulation, bucket: str, start: Nanos, end: Nanos) -> Iterator[_Call]:
     """Yield the requests for the bucket's keys, as far as they had progressed at `end`."""
+    traffic = simulation.loop.network.traffic
     for exchange in simulation.requests():
         if not start <= exchange.sent <= end or exchange.client == INTERNAL_CLIENT:
             continue
@@ -138,20 +153,21 @@ def _find_calls(simulation: Simulation, bucket: str, start: Nanos, end: Nanos) -
             steps = ("arrived", "answered", "received")
             later = {step: None for step in steps if (getattr(exchange, step) or 0) > end}
             seen, reply = replace(exchange, **later), KeyReply("unknown")
-            gave_up = simulation.loop.network.traffic.find_timeout(exchange)
+            gave_up = traffic.find_timeout(exchange)
             if gave_up is not None and gave_up > end:
                 gave_up = None
             if seen.received is not None and gave_up is None:
                 reply = parse_reply(seen.answer_headers, seen.answer)
-            yield _Call(seen, request, reply, bool(later), gave_up)
+            yield _Call(seen, request, reply, bool(later), gave_up, traffic.is_canceled(exchange))
 
 
 def _annotate(call: _Call, calls: Sequence[_Call], origin: Nanos) -> TimelineCall:
     placed = place_call(call.exchange, origin)
     if call.gave_up is not None:
+        ending = "canceled" if call.is_canceled else "timed out"
         return replace(
             placed,
-            label=f"{describe(replace(call.exchange, received=None)).label} timed out",
+            label=f"{describe(replace(call.exchange, received=None)).label} {ending}",
             outcome="unknown",
             reply_label="late reply",
             is_in_flight=call.is_in_flight,

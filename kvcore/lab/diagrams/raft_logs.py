@@ -228,6 +228,9 @@ def overview(cluster: BaseCluster, bucket: str, *, title: str = "") -> Picture:
         rows = _list_replica_logs(_require_bucket(cluster, bucket, "overview"), bucket)
         blocked = cluster.simulation.links.cut_directions
         return cluster_overview(rows, client_at=client_at, blocked=blocked, title=title)
-    down = {server.name: server.status != "up" for server in cluster.servers}
-    rows = [ServerLog(name, role="unknown", down=down[name]) for name in down]
+    rows = []
+    for server in cluster.servers:
+        fault = "" if server.status in ("up", "elsewhere") else server.status
+        is_down = fault not in ("", "paused")
+        rows.append(ServerLog(server.name, role="unknown", down=is_down, status=fault))
     return cluster_overview(rows, client_at=client_at, title=title)
