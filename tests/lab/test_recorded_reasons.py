@@ -1,6 +1,7 @@
 """Captions and labels state only the facts and reasons that a run has recorded."""
 
 import asyncio
+import errno
 import json
 import subprocess
 from importlib.resources import files
@@ -113,6 +114,16 @@ def test_memory_bucket_has_nothing_on_disk():
     assert "n1 commits #4 k=2: a majority has it" in list_texts(recording)
     assert [text for text in list_texts(recording) if "on disk" in text] == []
     assert "fsync" not in picture.alt
+
+
+def test_failed_fsync_is_not_drawn_as_an_fsync():
+    async def fail(cluster, kv):
+        cluster.simulation.host("n3").disk.fail("sync", OSError(errno.EIO, "I/O error"))
+        await put(cluster, kv)
+
+    labels = list_labels(record(fail)[1])
+    assert ("n2", "write + fsync") in labels
+    assert ("n3", "write + fsync") not in labels
 
 
 def test_entries_on_a_replaced_disk_had_reached_it():
