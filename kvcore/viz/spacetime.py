@@ -138,7 +138,8 @@ class Timeline(FrozenStruct):
     @property
     def has_server_events(self) -> bool:
         """Whether the timeline has server events in addition to client calls."""
-        return bool(self.messages or self.leader_terms or self.outages or self.marks)
+        events = self.messages, self.leader_terms, self.outages, self.marks, self.disk_writes
+        return any(events)
 
     @property
     def span(self) -> float:

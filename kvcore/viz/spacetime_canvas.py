@@ -23,7 +23,7 @@ _LANE, _AXIS_GAP = 68, 48  # between lanes; from the last lane to the axis
 _BAR = 20
 _TICKS_COUNT = 9
 _LABEL_GAPS = (5, 14, 24, 36)  # horizontal distances to try between a label and its subject
-_MAX_LABEL_WIDTH = 400
+_MAX_LABEL_WIDTH = 480
 _MAX_LABELS_COUNT = 100  # more would not fit, and searching for their spots is slow
 _INKS = {"ok": "client", "failed": "lost", "unknown": "unknown", "fsync": "ink"}
 

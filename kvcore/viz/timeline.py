@@ -90,28 +90,48 @@ def timeline_of(
 def add_fsyncs(
     timeline: Timeline, records: Iterable[Trace], group: str, since: Nanos, until: Nanos
 ) -> Timeline:
-    """Add each server's fsyncs and commits of the group's entries."""
+    """Add each server's fsyncs of the group's entries, and its commits unless it is alone."""
     to_ms = _TimeWindow(since, until).to_ms
     unsynced: dict[str, float] = {}  # by server, the time of its first append since an fsync
     writes, marks = [], list(timeline.marks)
-    is_in_memory = False
+    is_in_memory, servers = False, set()
     for record in records:
         if record.time > until or record.fields.get("group", group) != group:
             continue
         if record.kind == "log":
             is_in_memory = "in_memory" in record.fields
+            servers.add(record.server)
         if record.time < since:
             continue
         server, at = record.server, to_ms(record.time)
         if record.kind == "append" and not is_in_memory:
             unsynced.setdefault(server, at)
-        elif record.kind == "commit":
+        elif record.kind == "commit" and len(servers) > 1:
             marks.append(TimelineMark(server, at, f"commits #{record.fields['index']}"))
         elif record.kind in ("sync", "crash", "power-cut") and server in unsynced:
             label = "write + fsync" if record.kind == "sync" else "write, no fsync"
             writes.append(DiskWrite(server, unsynced.pop(server), at, label))
     writes += [DiskWrite(server, at, None, "no fsync yet") for server, at in unsynced.items()]
     return replace(timeline, disk_writes=tuple(writes), marks=tuple(marks))
+
+
+def add_commit_notices(
+    timeline: Timeline, records: Iterable[Trace], group: str, since: Nanos, until: Nanos
+) -> Timeline:
+    """Add the heartbeats whose arrival advanced a follower's commit index."""
+    past = [r for r in records if r.time <= until and r.fields.get("group", group) == group]
+    commits = {(r.server, r.time, r.fields["index"]) for r in past if r.kind == "commit"}
+    to_ms, arrows, omitted = _TimeWindow(since, until).to_ms, list(timeline.messages), []
+    for message in _read_group_messages(past, group):
+        if message.sent < since or not message.is_heartbeat:
+            continue
+        index = message.fields.get("commit")
+        if (message.receiver, message.arrived, index) in commits:
+            arrow = _build_arrow(message, group, to_ms)
+            arrows.append(replace(arrow, label=f"#{index} is committed"))
+        else:
+            omitted.append(message)
+    return replace(timeline, messages=tuple(arrows), left_out=_describe_omitted(omitted))
 
 
 def add_forwarded(

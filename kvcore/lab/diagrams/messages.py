@@ -23,7 +23,7 @@ from kvcore.sim.tracing.kv_protocol import (
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.spacetime import Timeline, TimelineCall, space_time_diagram
-from kvcore.viz.timeline import add_forwarded, add_fsyncs, timeline_of
+from kvcore.viz.timeline import add_commit_notices, add_forwarded, add_fsyncs, timeline_of
 
 
 def timeline(
@@ -48,7 +48,8 @@ def timeline(
         title: The heading.
         messages: Draw the messages between servers, except heartbeats. Over a long time they
             overlap.
-        fsyncs: Also mark the fsyncs and commits of a replicated bucket.
+        fsyncs: Also mark fsyncs and, in a replicated bucket, commits and the heartbeats that
+            announce them.
 
     Raises:
         NotSupportedError: The cluster is not simulated.
@@ -68,7 +69,9 @@ def timeline(
     if until is not None:
         events = replace(events, min_span=(end - start) / MILLISECOND_NS)
     if fsyncs:
-        events = add_fsyncs(events, simulated.simulation.records, group_name(bucket), start, end)
+        records, group = simulated.simulation.records, group_name(bucket)
+        events = add_fsyncs(events, records.history(), group, start, end)
+        events = add_commit_notices(events, records, group, start, end)
     if not messages:
         events = replace(events, messages=(), left_out="Messages between servers are not drawn.")
     return space_time_diagram(events, title=title or f"Timeline of {bucket}")
