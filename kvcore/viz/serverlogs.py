@@ -51,7 +51,7 @@ class ServerLog(FrozenStruct):
     status: str = ""  # a fault other than a crash, such as "paused"
     compacted: int = 0  # the last index before `entries`
     is_from_snapshot: bool = False  # it received the compacted entries as a snapshot
-    vote: str = ""  # the candidate that it voted for, while that election is undecided
+    vote: str = ""  # such as "votes for a", while that election is undecided
 
     @property
     def last_index(self) -> int:
@@ -343,7 +343,7 @@ class _Row(FrozenStruct):
         else:
             canvas.text(x, y + 26, badge, f"small bold {color}")
         if log.vote:
-            canvas.text(x, y + 41, f"● votes for {log.vote}", "small bold candidate")
+            canvas.text(x, y + 41, log.vote, "small bold candidate")
 
     def _draw_entry(self, entry: LogEntry) -> None:
         canvas, x, y, log = self.canvas, self.x(entry.index), self.y, self.replica.log
@@ -449,7 +449,7 @@ def _build_alt_text(title: str, replicas: Sequence[_Replica]) -> str:
         log = replica.log
         extent = f"entries up to {log.last_index} and commit index {log.commit}"
         facts = [f"{log.name} ({replica.state}) has {extent if log.last_index else 'no entries'}"]
-        facts += [f"votes for {log.vote}"] if log.vote else []
+        facts += [log.vote] if log.vote else []
         facts += [f"{_format_range(indexes)} {cause}" for indexes, cause in replica.gaps]
         facts += [f"#{index} conflicts with the leader" for index in replica.conflicts[:1]]
         if log.truncated:

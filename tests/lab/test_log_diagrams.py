@@ -141,6 +141,19 @@ def test_marks_votes_only_while_the_election_is_undecided():
     group.expire_leases()
     group.start_election("a")
     group.deliver("a", "b")
-    assert logs(group).svg.count("● votes for a") == 2
+    assert logs(group).svg.count(">votes for a<") == 2
     group.deliver("b", "a")
     assert "votes for" not in logs(group).svg
+
+
+def test_marks_a_refusal_only_once_it_was_sent():
+    group = RaftHarness("abc")
+    group.elect("a", "b")
+    group.exchange("a", "b")
+    group.expire_leases()
+    group.start_election("c")
+    group.drop()
+    group.start_election("c")
+    assert "refuses" not in logs(group).svg
+    group.deliver("c", "b")
+    assert logs(group).svg.count(">refuses c<") == 1

@@ -13,6 +13,7 @@ from kvcore.node.consensus.entry_text import describe_entry
 from kvcore.node.node import Node
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry, EntryKind
+from kvcore.raft.messages import VoteReply
 from kvcore.raft.state import Role, State
 from kvcore.sim.hosts.host import HostState, SimulatedHost
 from kvcore.trace import Trace, read_int
@@ -107,19 +108,24 @@ def _read_harness(group: RaftHarness) -> list[ServerLog]:
             convert_state(group.state(name)),
             truncated=tuple(LogEntry(e.index, e.term, _label(e)) for e in group.truncated[name]),
             down=name not in group.running,
-            vote=_find_pending_vote(group, name),
+            vote=_describe_vote(group, name),
         )
         for name in sorted(group.names)
     ]
 
 
-def _find_pending_vote(group: RaftHarness, name: str) -> str:
-    """Return whom a running server voted for, if that server still campaigns in the same term."""
+def _describe_vote(group: RaftHarness, name: str) -> str:
+    """Return a server's answer to a candidate that is still campaigning in the same term."""
     hard = group.state(name).hard
-    if name not in group.running or hard.voted_for not in group.running:
-        return ""
-    candidate = group[hard.voted_for]
-    return hard.voted_for if (candidate.role, candidate.term) == (Role.CANDIDATE, hard.term) else ""
+    for candidate in group.running if name in group.running else ():
+        if (group[candidate].role, group[candidate].term) != (Role.CANDIDATE, hard.term):
+            continue
+        if hard.voted_for == candidate:
+            return f"votes for {candidate}"
+        replies = [each for each in group.pending(name, candidate) if isinstance(each, VoteReply)]
+        if any(reply.term == hard.term and not reply.is_granted for reply in replies):
+            return f"refuses {candidate}"
+    return ""
 
 
 def _label(entry: Entry) -> str:
