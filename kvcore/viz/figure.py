@@ -15,7 +15,7 @@ from kvcore.viz.palette import format_html_rules
 
 WIDGET_VIEW = "application/vnd.jupyter.widget-view+json"
 _CONTROL_WIDTH = "420px"  # two fit side by side on a small laptop
-_STILL_NOTE = '<p class="kv-still-note"><i>Run this cell again to use the widget.</i></p>'
+_STILL_NOTE = '<p class="kv-still-note"><i>Run the cells up to here to use the widget.</i></p>'
 
 
 class Table(FrozenStruct):
@@ -106,7 +106,7 @@ def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
     Args:
         widget: Any widget. The still of an `ipywidgets.interactive` is its latest picture, and
             its controls are laid out in a row, with their whole labels.
-        html: The still. It is shown with a note to run the cell again.
+        html: The still. It is shown with a note to run the cells again.
         text: The still for viewers that cannot render HTML.
 
     Example:
