@@ -16,7 +16,7 @@ def move_controls(place):
 
     picture = place.locator("img")
     place.evaluate("node => node.scrollIntoView({block: 'start'})")
-    for control in place.locator("[role=slider], [type=checkbox], [type=radio]:checked").all():
+    for control in place.locator("[role=slider], [type=checkbox], button:not(.mod-active)").all():
         before, layout = picture.get_attribute("src"), place.evaluate(MEASURE_CONTROLS)
         control.press(choose_key(control))
         expect(picture).not_to_have_attribute("src", before, timeout=1000 * PAGE_S)
@@ -29,4 +29,4 @@ def move_controls(place):
 def choose_key(control):
     if value := control.get_attribute("aria-valuenow"):
         return "ArrowLeft" if value == control.get_attribute("aria-valuemax") else "ArrowRight"
-    return "Space" if control.get_attribute("type") == "checkbox" else "ArrowDown"
+    return "Space"

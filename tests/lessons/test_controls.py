@@ -35,8 +35,8 @@ def expect_latency(n2_ms, n3_ms):
 
 def expect_scene(scene, c_gets_no_op=False):
     endings = {
-        False: ("x=1 is not committed", "c votes for e", "e is elected, and x=1 is lost"),
-        True: ("x=1 is committed", "c refuses to vote for e", "c is elected, and x=1 is kept"),
+        False: ("x=1 is not committed", "c votes for it", "e is elected, and x=1 is lost"),
+        True: ("x=1 is committed", "c refuses it", "c is elected, and x=1 is kept"),
     }
     return ("sends it to b", "e is elected", "on 3 of 5 disks", *endings[c_gets_no_op])[scene - 1]
 
@@ -113,6 +113,7 @@ def test_every_position_has_its_ending_and_a_readable_picture(lesson, cell_id, t
         title = unescape(re.search("<title>(.*?)</title>", svg)[1])
         assert re.search(TITLES[lesson, cell_id](*position), title), (position, title)
         assert find_collisions(svg) == [], position
+        assert "…</text>" not in svg, position
         assert float(re.search(r'height="([\d.]+)"', svg)[1]) <= MAX_PICTURE_PX, position
         titles.add(title)
         time_axes.add(tuple(re.findall(r'x="([\d.]+)"[^>]*"middle"[^>]*>(\d+(?: s)?)<', svg)))

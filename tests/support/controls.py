@@ -15,7 +15,7 @@ def find_controls():
 
 
 def list_values(widget):
-    """Return every value that a slider, a group of radio buttons or a checkbox can have."""
+    """Return every value that a slider, a group of buttons or a checkbox can have."""
     if hasattr(widget, "step"):
         steps = round((widget.max - widget.min) / widget.step)
         return [widget.min + number * widget.step for number in range(steps + 1)]
