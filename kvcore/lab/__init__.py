@@ -21,6 +21,7 @@ from kvcore.lab.predictions import outcome, predict
 from kvcore.lab.preflight_check import preflight
 from kvcore.lab.progress_report import progress
 from kvcore.lab.recorded_results import check_tools
+from kvcore.lab.scrolling import disable_scroll_anchoring
 from kvcore.lab.source import show_source
 from kvcore.lab.sweeps import sweep
 from kvcore.lab.work_archive import pack_work, unpack_work
@@ -58,6 +59,7 @@ SHELL.install()  # at import time, so that even the first cluster can be opened 
 
 if (_shell := running_ipython()) is not None:
     CELL_PROGRESS.install(_shell)
+    disable_scroll_anchoring()
 
 # In a browser, cells cannot be interrupted and processes cannot be started.
 if sys.platform == "emscripten" and _shell is not None:
