@@ -155,15 +155,17 @@ class EventReader:
         before = {
             name: self.recording.state[name] for name in sections if name in self.recording.state
         }
-        reader.recording.events.insert(
-            0, PlayerEvent(self.recording.begin, "before", change=before)
-        )
+        if before:  # early enough to be folded into the new initial state
+            reader.recording.events.insert(
+                0, PlayerEvent(self.recording.begin - 1, "before", change=before)
+            )
         operations = state_after((event.change for event in calls), before).get("operations", {})
         cut_off = {
             n: {"answer": "cut off by the fork"}
             for n, op in operations.items()
             if op.get("answer") == ""
         }
+        at = max(at, self.recording.begin)  # a fork at the first step ends just before it
         reader.recording.events.append(PlayerEvent(at, "closed", change={"operations": cut_off}))
         reader._calls = self._calls.forked(reader.microseconds)
         return reader
