@@ -15,6 +15,7 @@ function isCellRunning(notebook) {
 }
 
 const SETTLE_MS = 300;
+const FORK_WARNING = "A fork discards the later steps and disconnects all clients.";
 const KERNEL_GONE =
   "The kernel has stopped or restarted, so this cluster no longer exists. Run the setup cells and this section again to control a new one.";
 const GONE_STATUSES = ["restarting", "autorestarting", "terminating", "dead"];
@@ -44,6 +45,7 @@ class KernelConnection {
     this.idlePolls = 2; // consecutive polls that found no running cell
     this.isAdvancing = false; // a request to advance time is pending
     this.isCalling = false; // a put or get of the user is pending
+    this.afterFork = null; // the action that waits for a fork to complete
   }
 
   send(message) {
@@ -65,13 +67,14 @@ class KernelConnection {
     this.isAdvancing = true;
   }
 
-  fork(player) {
-    const { playback, step } = player;
-    // A step can end in the microsecond in which the next one begins. The fork must exclude that one.
-    const isShared = playback.count < playback.countAt(playback.at) && playback.at > step.start + 1;
+  // An action applies to the cluster's present. If the picture shows the past, fork there first.
+  act(player, action) {
+    if (this.afterFork) return;
+    if (player.isInPresent) return this.send(action);
+    this.afterFork = action;
     player.setMode("paused");
     player.explain("Replaying the run up to this moment …");
-    this.send({ do: "fork", at: playback.at - (isShared ? 2 : 0) });
+    this.send({ do: "fork", at: findForkTime(player) });
   }
 
   handleUpdate(player, { part, code, failed, closed, isForked, isCalling = this.isCalling }) {
@@ -82,32 +85,41 @@ class KernelConnection {
     if (failed || isForked) player.explain(failed || "");
     if (code) player.appendPython(code);
     if (part) player.extend(part, Boolean(code) && !isForked);
-    if (isForked && !failed) player.jumpToEnd(); // the replayed run numbers its events differently
+    if (!isForked) return;
+    if (!failed) {
+      player.clicks = player.clicks.filter((at) => at < player.playback.recording.end);
+      player.jumpToEnd(); // the replayed run numbers its events differently
+      if (this.afterFork) this.send(this.afterFork); // unless another view asked for the fork
+    }
+    this.afterFork = null;
   }
 
-  // Return the elements of the row of actions. An action applies to the cluster's present, so it is
-  // disabled while the picture shows the past.
+  // Return the elements of the row of actions.
   renderActions(player) {
     const { isInPresent, scene, playback } = player;
-    const disabled = isInPresent ? "" : "disabled";
+    const fork = isInPresent ? "" : "fork and ";
     const actions = listActions(scene, playback);
     const isClient = scene.chosen.startsWith("client ");
-    const hint = !actions.length && !isClient && isInPresent;
+    const hint = !actions.length && !isClient;
     if (playback.state.partition || playback.state.cuts)
       actions.push(["heal the network", ["heal"]]);
     return [
       isClient && html`<input name="call" aria-label="key, or key=value" placeholder="key=value">`,
-      isClient && html`<button data-do="call" ${disabled}>put or get</button>`,
+      isClient && html`<button data-do="call">${fork}put or get</button>`,
       ...actions.map(
         ([label, ...calls]) =>
-          html`<button data-verb="${JSON.stringify(calls)}" ${disabled}>${label}</button>`,
+          html`<button data-verb="${JSON.stringify(calls)}">${fork}${label}</button>`,
       ),
       hint &&
         html`<span>Click a server, a link or a client to act on it. Shift+click selects several servers.</span>`,
-      !isInPresent &&
-        html`<span class="past">To act, <button data-do="fork" title="Discard what follows, and continue from this moment">fork here</button>
-        or <button data-do="end">skip ahead</button></span>`,
     ].filter(Boolean);
+  }
+
+  // Return the elements below the actions: what a fork costs, and how to avoid one.
+  renderForkWarning(player) {
+    if (player.isInPresent) return [];
+    const warning = player.part(".verbs button") ? [html`<span>${FORK_WARNING}</span>`] : [];
+    return [...warning, html`<button data-do="end">skip ahead</button>`];
   }
 
   // "a=1" puts, "a" gets.
@@ -115,12 +127,8 @@ class KernelConnection {
     const [key, ...value] = player.part("[name=call]").value.split("=");
     const client = player.scene.chosen.slice("client ".length);
     player.explain("");
-    if (!player.isInPresent)
-      player.explain(
-        "The cluster is ahead of this picture. Wait for the playback, fork here, or skip ahead.",
-      );
-    else if (key.trim())
-      this.send({
+    if (key.trim())
+      this.act(player, {
         do: value.length ? "put" : "get",
         client,
         bucket: bucketOf(player.scene),
@@ -129,6 +137,15 @@ class KernelConnection {
       });
     else player.explain("Type a key to get it, or key=value to put it.");
   }
+}
+
+// Return the last microsecond that a fork keeps. The next step can begin in the microsecond in which
+// this one ends, and the fork must exclude it.
+function findForkTime({ playback, step }) {
+  const { at, count } = playback;
+  if (count === playback.countAt(at)) return at;
+  if (step.kind === "begin") return at - 1;
+  return at > step.start + 1 ? at - 2 : at;
 }
 
 // Return the selection's actions as [label, ...calls]. A call is [cluster method, ...arguments].
@@ -165,8 +182,8 @@ function listOtherSides(partition, isolated) {
   return sides.filter((side, index) => side[0] === others[index]);
 }
 
-// Shift+Enter scrolls to the next cell before the player exists. Bring the player into view together
-// with that cell, which says what to do.
+// After Shift+Enter, a tall output continues below the view. Bring the whole player into view,
+// together with the next cell, which says what to do.
 function reveal(root) {
   const next = root.closest(".jp-Cell")?.nextElementSibling;
   const isNearby = Math.abs(root.getBoundingClientRect().top) < 1.5 * innerHeight; // or the user has moved on

@@ -84,6 +84,7 @@ export class Player {
         <span class="now"></span>
       </div>
       <div class="actions"><div class="verbs"></div><p class="notice" role="alert"></p></div>
+      <div class="past" aria-live="polite"></div>
       <details><summary>More <code></code></summary>
         <p><label>Speed <select data-do="speed">${speeds}</select></label> <label>Bucket <select data-do="group"></select></label></p>
         <pre aria-label="Equivalent Python" tabindex="0" hidden></pre>
@@ -338,10 +339,9 @@ export class Player {
     else if (action === "back") this.jump(Math.max(0, this.index - 1));
     else if (action === "next") this.stepForward();
     else if (action === "end") this.goTo(this.steps.length - 1, Infinity);
-    else if (action === "fork") this.live.fork(this);
     else if (action === "call") this.live.call(this);
     else if (step) this.jump(Number(step));
-    else if (verb) this.live.send({ do: "call", calls: JSON.parse(verb) });
+    else if (verb) this.live.act(this, { do: "call", calls: JSON.parse(verb) });
     else if (key) this.choose(key, event.shiftKey);
   }
 
@@ -390,7 +390,7 @@ export class Player {
       keys[" "] = () => this.choose(target.dataset.key, shiftKey);
       keys.Enter = () => {
         keys[" "]();
-        this.part(".verbs :enabled:not(.past *)")?.focus({ preventScroll: true });
+        this.part(".verbs :is(input, [data-verb])")?.focus({ preventScroll: true });
       };
     } else if (!target.matches("button, summary")) keys[" "] = () => this.toggle();
     if (key.length === 1) event.stopPropagation(); // in a notebook, X would cut this cell
@@ -455,14 +455,15 @@ export class Player {
       ? []
       : [html`<span>Click a server or a log entry for an explanation.</span>`];
     fill(this.part(".verbs"), this.live?.renderActions(this) ?? hint);
+    fill(this.part(".past"), this.live?.renderForkWarning(this) ?? []);
     this.drawValues();
     this.drawDetails();
     this.explain(this.note);
     this.move();
     if (focused && focused !== document.activeElement) {
-      (this.part(`[data-key="${CSS.escape(focused.dataset.key)}"]`) ?? this.root).focus({
-        preventScroll: true,
-      });
+      const name = ["key", "verb", "do"].find((each) => each in focused.dataset);
+      const redrawn = name && this.part(`[data-${name}="${CSS.escape(focused.dataset[name])}"]`);
+      (redrawn ?? this.root).focus({ preventScroll: true });
     }
   }
 

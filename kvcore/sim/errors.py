@@ -35,8 +35,8 @@ CLOSED_MESSAGE = (
     "Rerun the cell that opened it."
 )
 REWOUND_MESSAGE = (
-    "This object dates from before the cluster was rewound. "
-    "Connect to the cluster that `rewind` returned: await cluster.connect()."
+    "This object dates from before the cluster was rewound, by `rewind` or a fork in the player. "
+    "Connect to the new cluster: await cluster.connect()."
 )
 WRONG_LOOP_MESSAGE = (
     "This code runs outside the cluster's event loop. In an exercise, use your function's "

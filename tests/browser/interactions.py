@@ -108,7 +108,7 @@ LESSONS = {
             *_predictions("06", "cut", "read", "late"),
             Controls(
                 Click(
-                    ("Step", "server n1", "fork here", "heal the network"),
+                    ("Step", "server n1", "fork and heal the network"),
                     "",
                     "n1 is up .*",
                     hidden="partition",

@@ -43,15 +43,19 @@ def test_fork_before_crash_continues_without_it(lab):
     shown = lab.page.locator(".kv-player")
     first = lab.run(LEADER).strip()
     crash = "await asyncio.sleep(0.2)\nawait cluster.crash(await cluster.leader('b'))\n"
-    for _ in range(2):  # a run that was forked can be forked again
+    follower = "n2" if first == "n1" else "n1"
+    for method in ("pause", "crash"):  # a run that was forked can be forked again
         lab.run(crash + "await asyncio.sleep(1)")
         shown.locator(f'[data-key="server {first}"]:has-text("crashed")').wait_for()
         shown.get_by_role("button", name="Back").focus()
         lab.page.keyboard.press("Home")
         lab.page.keyboard.press("f")
         shown.get_by_role("button", name="Back").click()
-        shown.get_by_role("button", name="fork here").click()
-        shown.locator(f'[data-key="server {first}"]:has-text("crashed")').wait_for(state="detached")
+        shown.locator(f'[data-key="server {follower}"]').click()
+        shown.get_by_role("button", name=f"fork and {method} {follower}").click()
+        shown.locator(f"summary:has-text('{method}')").wait_for()
+        shown.press("End")
+        assert "crashed" not in shown.locator(f'[data-key="server {first}"]').text_content()
         assert lab.run("await asyncio.sleep(1)\n" + LEADER).strip() == first
     shown.locator('[data-key="client app"]').click()  # the client reconnects
     shown.get_by_role("textbox").fill("size=10")
@@ -181,13 +185,16 @@ def test_forked_player_of_five_servers_fits_a_laptop_screen(laptop, screenshots)
     lab.run(BUCKET.replace("=3", "=5") + SPLIT)
     shown = lab.page.locator(".kv-player[data-follows]")
     shown.get_by_role("button", name="Back").click()
-    shown.get_by_role("button", name="fork here").click()
-    shown.locator("summary:has-text('rewind')").wait_for()
     shown.locator('[data-key="server n2"]').click()
-    for method in ("pause", "resume"):
-        shown.get_by_role("button", name=f"{method} n2").click()
+    for method, label in (("pause", "fork and pause n2"), ("resume", "resume n2")):
+        shown.get_by_role("button", name=label, exact=True).click()
         shown.locator(f"summary:has-text('{method}')").wait_for()
         shown.press("End")
+    shown.press("Home")
+    shown.press("f")
+    shown.locator('[data-key="server n1"]').click()  # an isolated leader has the most actions
+    tops = [button.bounding_box()["y"] for button in shown.locator(".verbs button").all()]
+    assert tops == [tops[0]] * 6
     assert shown.locator(".values span").count() == 9
     assert shown.evaluate("each => each.offsetHeight <= each.closest('.jp-Notebook').clientHeight")
     for theme in ("light", "dark"):
@@ -208,7 +215,7 @@ def test_put_on_a_broken_connection_is_reported(lab):
     assert "size" not in shown.locator(".values").inner_text()
 
 
-def test_actions_are_disabled_in_the_past_and_letters_stay_in_the_player(lab):
+def test_actions_warn_of_a_fork_in_the_past_and_letters_stay_in_the_player(lab):
     lab.open(LESSON)
     lab.run(BUCKET + "player(cluster)")
     shown = lab.page.locator(".kv-player[data-follows]")
@@ -217,9 +224,56 @@ def test_actions_are_disabled_in_the_past_and_letters_stay_in_the_player(lab):
     lab.page.keyboard.type("xaa")
     assert lab.js("return cells.length;") == count
     shown.get_by_role("button", name="Back").click()
-    assert shown.get_by_role("button", name="crash n1").is_disabled()
+    action, warning = shown.locator("[data-verb]").first, shown.get_by_text("disconnects all")
+    assert (action.inner_text(), warning.is_visible()) == ("fork and crash n1", True)
     shown.get_by_role("button", name="skip ahead").click()
-    assert shown.get_by_role("button", name="crash n1").is_enabled()
+    assert (action.inner_text(), warning.is_visible()) == ("crash n1", False)
+
+
+PAUSED_LEADER = """
+await cluster.move_leader("b", "n1")
+began = cluster.time()
+await cluster.pause("n1")
+await asyncio.sleep(1)
+player(cluster, since=began)
+"""
+STATUSES = "print(*(server.status for server in cluster.servers))"
+
+
+def test_keyboard_crashes_a_candidate_before_it_wins(lab):
+    lab.open(LESSON)
+    lab.run(BUCKET + PAUSED_LEADER)
+    shown = lab.page.locator(".kv-player[data-follows]")
+    shown.press("e")
+    winner = shown.locator(".caption").inner_text().split()[0]
+    shown.press("ArrowLeft")  # the deciding vote arrives in the microsecond of the victory
+    card = shown.locator(f'[data-key="server {winner}"]')
+    assert "candidate" in card.text_content()
+    card.press("Enter")
+    for key, label in (
+        ("End", "crash"),
+        ("Shift+E", "fork and crash"),
+        ("ArrowLeft", "fork and crash"),
+    ):
+        lab.page.keyboard.press(key)  # the focus stays on the action while its label changes
+        assert shown.locator(":focus").inner_text() == f"{label} {winner}"
+    lab.page.keyboard.press("Enter")
+    card.filter(has_text="crashed").wait_for()
+    states = "states = cluster.raft_states('b', since=began)\n"
+    roles = lab.run(states + f"print(*states[states.server == {winner!r}].role)").split()
+    assert "candidate" in roles
+    assert "leader" not in roles
+    assert lab.errors() == []
+
+
+def test_fork_at_the_first_step_excludes_a_fault_of_the_same_instant(lab):
+    lab.open(LESSON)
+    lab.run(BUCKET + PAUSED_LEADER)
+    shown = lab.page.locator(".kv-player[data-follows]")
+    shown.locator('[data-key="server n2"]').click()
+    shown.get_by_role("button", name="fork and crash n2").click()
+    shown.locator('[data-key="server n2"]:has-text("crashed")').wait_for()
+    assert lab.run(STATUSES) == "up crashed up\n"
 
 
 def test_equivalent_python_runs_after_a_fork(lab):
@@ -227,11 +281,11 @@ def test_equivalent_python_runs_after_a_fork(lab):
     lab.run(BUCKET + "player(cluster)")
     shown = lab.page.locator(".kv-player[data-follows]")
     shown.get_by_role("button", name="Back").click()
-    shown.get_by_role("button", name="fork here").click()
-    shown.locator("summary:has-text('rewind')").wait_for()
     shown.locator('[data-key="client app"]').click()
+    assert shown.get_by_role("button", name="fork and put or get").is_visible()
     lab.page.keyboard.type('size = "é\n')
     shown.locator("summary:has-text('kv.put')").wait_for()
     shown.press("End")
     code = shown.locator("pre").text_content()
+    assert code.startswith("cluster = await cluster.rewind(")
     assert lab.run(code + "print((await kv.get('size')).value.decode())").strip() == '"é'

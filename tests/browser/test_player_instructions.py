@@ -70,7 +70,8 @@ class LessonPlayer:
         self.settle(before)
 
     def settle(self, python):
-        longer = re.compile(f".{{{len(python) + 1}}}", re.DOTALL)
+        """Wait for a new line of Python other than a fork's, and then for the playback."""
+        longer = re.compile(rf".{{{len(python)}}}(?<!= )await", re.DOTALL)
         self.root.locator("pre", has_text=longer).wait_for(state="attached")
         self.wait_for_pause()
 
@@ -123,22 +124,6 @@ def test_05_entry_is_committed_on_the_leader_first(laptop):
         entries = player.root.locator('[data-key^="entry"][data-key$=" 4"]')
         stages.append((entries.count(), entries.locator(".entry:not(.dashed)").count()))
     assert stages == [(0, 0), (3, 0), (3, 0), (3, 1), (3, 1), (3, 3)]
-
-
-@pytest.mark.parametrize("ending", [0, 1])
-def test_06_fork_reaches_both_endings(laptop, ending):
-    player = LessonPlayer(laptop, "06")
-    endings = re.findall(r"step (\d+).*?costs (\d+)", player.text)
-    assert sorted(price for _, price in endings) == ["10", "11"]
-    step, price = endings[ending]
-    for _ in range(int(step)):
-        player.root.press("ArrowRight")
-    assert player.read(".now").startswith(f"step {step} ")
-    player.act("fork here")
-    player.act("heal the network")
-    (leader,) = player.find_servers("▲")
-    assert (leader == "n1") == (price == "11")
-    assert f"tea = {price}" in player.read(".values")
 
 
 def test_11_acked_entry_is_not_on_disk(laptop):
@@ -209,3 +194,20 @@ def test_challenge_acked_write_is_lost_only_without_fsync(laptop, sync):
     player.act("restart n1 n2 n3")
     assert len(player.find_servers("▲")) == 1
     assert ("tea = 11" in player.read(".values")) == (sync == "always")
+
+
+def test_challenge_crash_a_candidate(laptop, screenshots):
+    player = LessonPlayer(laptop, "playground")
+    player.click("server n1")
+    player.act("isolate n1")
+    assert player.find_servers("▲") == ["n2"]
+    while "n2" in player.find_servers("▲"):
+        player.press("Back")
+    assert player.find_servers("candidate") == ["n2"]
+    player.click("server n2")
+    laptop.page.screenshot(path=screenshots / "player-before-fork.png")
+    player.act("fork and crash n2")
+    assert player.find_servers("crashed") == ["n2"]
+    assert player.find_servers("▲") == []
+    player.act("heal the network")
+    assert len(player.find_servers("▲")) == 1

@@ -148,6 +148,11 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     cut.wait_for(state="attached")
     lab.run("await cluster.heal()")
     cut.wait_for(state="detached")
+    shown.press("Shift+F")
+    shown.get_by_role("button", name="fork and heal the network").click()
+    shown.locator("summary:has-text('heal')").wait_for()
+    view = page.locator(".jp-WindowedPanel-outer")
+    assert view.evaluate("view => getComputedStyle(view).overflowAnchor") == "none"
 
     assert "NOT YET" in lab.run(WRONG + CHECK)
     assert "PASS" in lab.run(RIGHT + CHECK)
