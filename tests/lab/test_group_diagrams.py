@@ -233,7 +233,7 @@ def test_overview_shows_crashed_server_and_client_connection():
 
 def test_timeline_shows_read_index_round_but_not_heartbeats():
     async def script(cluster):
-        nc = await cluster.connect()
+        nc = await cluster.connect(server="n1")  # the leader, so nothing is forwarded
         kv = await nc.jetstream().create_key_value(bucket="b", replicas=3, direct=True)
         await kv.put("a", b"1")
         await asyncio.sleep(0.5)
