@@ -21,6 +21,7 @@ _MISSING_AWAIT = "is a coroutine, which has not run. Is an `await` missing?"
 _NESTED_LOOP_MESSAGES = (
     "asyncio.run() cannot be called from a running event loop",
     "This event loop is already running",
+    "Cannot close a running event loop",
     "Cannot run the event loop while another loop is running",
 )
 _NAME_IN_USE = 10058

@@ -184,11 +184,14 @@ async def ask_leader(
 
 async def _wait_for_leader(cluster: Connectable, bucket: str) -> str:
     deadline = cluster.time() + _ELECTION_SECONDS
-    while not (url := await _find_leader_url(cluster, bucket)):
-        if cluster.time() >= deadline:
+    while True:
+        # A lookup that waits for a paused leader uses up the time, and its result is out of date.
+        is_last_lookup = cluster.time() >= deadline
+        if url := await _find_leader_url(cluster, bucket):
+            return url
+        if is_last_lookup:
             raise NoLeaderError(bucket)
         await asyncio.sleep(_RETRY_SECONDS)
-    return url
 
 
 async def _find_leader_url(cluster: Connectable, bucket: str) -> str:

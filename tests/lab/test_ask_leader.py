@@ -130,3 +130,19 @@ def test_replica_table_shows_the_leader_that_most_servers_report(monkeypatch):
     query = replica_table._ReplicaQuery("b", {})
     asyncio.run(query.ask_servers(["n1", "n2", "n3"]))
     assert query.states == {"b": {"n2": "leader"}}
+
+
+def test_looks_again_after_a_lookup_that_outlasts_the_election():
+    async def main(cluster):
+        await (await cluster.connect()).jetstream().create_key_value(bucket="b", replicas=3)
+        find_leader = cluster.leader
+
+        async def wait_for_paused_server(_bucket):
+            cluster.leader = find_leader
+            await asyncio.sleep(2)
+            return ""
+
+        cluster.leader = wait_for_paused_server
+        return await cluster.replicas("b")
+
+    assert [replica.is_leader for replica in run_isolated(main, servers=3, seed=1)].count(True) == 1

@@ -56,6 +56,8 @@ def test_each_error_says_what_to_change(kernel, refused):
     reply = kernel.run("asyncio.run(main())")
     assert read_lines(reply)[-1].endswith("Write `await main()` instead.")
     assert "runners.py" not in reply.traceback
+    closed = kernel.run("asyncio.get_event_loop().close()")  # how older examples end
+    assert read_lines(closed)[-1].endswith("Write `await main()` instead.")
     assert reply.stderr + kernel.run("1 / 0").stderr + kernel.run("gc.collect()").stderr == ""
 
     reply = kernel.run("await main()")
