@@ -52,6 +52,7 @@ class ServerLog(FrozenStruct):
     compacted: int = 0  # the last index before `entries`
     is_from_snapshot: bool = False  # it received the compacted entries as a snapshot
     vote: str = ""  # such as "votes for a", while that election is undecided
+    is_refusal: bool = False
 
     @property
     def last_index(self) -> int:
@@ -343,7 +344,8 @@ class _Row(FrozenStruct):
         else:
             canvas.text(x, y + 26, badge, f"small bold {color}")
         if log.vote:
-            canvas.text(x, y + 41, log.vote, "small bold candidate")
+            sign, ink = ("×", "lost") if log.is_refusal else ("●", "client")
+            canvas.text(x, y + 41, f"{sign} {log.vote}", f"small bold {ink}")
 
     def _draw_entry(self, entry: LogEntry) -> None:
         canvas, x, y, log = self.canvas, self.x(entry.index), self.y, self.replica.log

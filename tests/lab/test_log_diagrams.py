@@ -141,7 +141,7 @@ def test_marks_votes_only_while_the_election_is_undecided():
     group.expire_leases()
     group.start_election("a")
     group.deliver("a", "b")
-    assert logs(group).svg.count(">votes for a<") == 2
+    assert logs(group).svg.count("● votes for a") == 2
     group.deliver("b", "a")
     assert "votes for" not in logs(group).svg
 
@@ -156,4 +156,4 @@ def test_marks_a_refusal_only_once_it_was_sent():
     group.start_election("c")
     assert "refuses" not in logs(group).svg
     group.deliver("c", "b")
-    assert logs(group).svg.count(">refuses c<") == 1
+    assert logs(group).svg.count("× refuses c") == 1

@@ -105,27 +105,26 @@ def _find_pointers(replicas: Sequence[Raft]) -> list[Pointers]:
 def _read_harness(group: RaftHarness) -> list[ServerLog]:
     return [
         replace(
-            convert_state(group.state(name)),
+            _add_vote(convert_state(group.state(name)), group),
             truncated=tuple(LogEntry(e.index, e.term, _label(e)) for e in group.truncated[name]),
             down=name not in group.running,
-            vote=_describe_vote(group, name),
         )
         for name in sorted(group.names)
     ]
 
 
-def _describe_vote(group: RaftHarness, name: str) -> str:
-    """Return a server's answer to a candidate that is still campaigning in the same term."""
-    hard = group.state(name).hard
+def _add_vote(log: ServerLog, group: RaftHarness) -> ServerLog:
+    """Add a server's answer to a candidate that is still campaigning in the same term."""
+    name, hard = log.name, group.state(log.name).hard
     for candidate in group.running if name in group.running else ():
         if (group[candidate].role, group[candidate].term) != (Role.CANDIDATE, hard.term):
             continue
         if hard.voted_for == candidate:
-            return f"votes for {candidate}"
+            return replace(log, vote=f"votes for {candidate}")
         replies = [each for each in group.pending(name, candidate) if isinstance(each, VoteReply)]
         if any(reply.term == hard.term and not reply.is_granted for reply in replies):
-            return f"refuses {candidate}"
-    return ""
+            return replace(log, vote=f"refuses {candidate}", is_refusal=True)
+    return log
 
 
 def _label(entry: Entry) -> str:
