@@ -66,9 +66,11 @@ def describe_reply(reply: KeyReply) -> tuple[str, str]:
         return f"rejected, {describe_error(reply)}", "✗ rejected"
     if reply.value is not None:
         value = "a tombstone" if reply.is_tombstone else decode_text(reply.value) or "nothing"
-        return f"{value}, revision {reply.revision}", f"→ {value.split(',')[0]}"
+        return f"{value}, revision {reply.revision}", f"→ {value}"
     if reply.revision is None:
         return "a reply", "→ a reply"
+    if reply.is_duplicate:
+        return f"a duplicate of revision {reply.revision}, not stored", "→ duplicate"
     return f"stored as revision {reply.revision}", f"→ rev {reply.revision}"
 
 

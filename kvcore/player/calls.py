@@ -3,6 +3,7 @@
 from bisect import bisect_right
 from collections.abc import Callable, Mapping
 
+from kvcore.cluster.replicas import INTERNAL_CLIENT
 from kvcore.limits import Nanos
 from kvcore.player.call_text import describe_error, describe_reply, describe_request
 from kvcore.player.recording import PlayerEvent
@@ -30,6 +31,7 @@ class _ShownCall(FrozenStruct):
     key: str = ""  # "" for the creation of a bucket
     short_text: str = ""
     is_conditional: bool = False
+    bucket: str = ""
 
     def build_patch(self, result: Mapping[str, str]) -> StatePatch:
         client, short = self.exchange.client, self.short_text
@@ -42,17 +44,18 @@ class _ShownCall(FrozenStruct):
 
 def _parse_call(number: int, exchange: Exchange) -> _ShownCall | None:
     """Return a request as a call, or None for an API request that the player omits."""
+    if exchange.client == INTERNAL_CLIENT:
+        return None
     if exchange.subject.startswith(_CREATE_BUCKET):
-        bucket = f"bucket {exchange.subject.removeprefix(_CREATE_BUCKET)}"
-        return _ShownCall(
-            number, exchange, "create", f"creates the {bucket}", "", f"creates {bucket}"
-        )
+        bucket = exchange.subject.removeprefix(_CREATE_BUCKET)
+        text, short_text = f"creates the bucket {bucket}", f"creates bucket {bucket}"
+        return _ShownCall(number, exchange, "create", text, "", short_text, bucket=bucket)
     request = parse_request(exchange.subject, exchange.headers, exchange.payload)
     if request is None:
         return None
     text, is_conditional = describe_request(request)[0], bool(request.expected)
     op = "read" if request.op == "get" else request.op
-    return _ShownCall(number, exchange, op, text, request.key, is_conditional=is_conditional)
+    return _ShownCall(number, exchange, op, text, request.key, "", is_conditional, request.bucket)
 
 
 def _describe_result(reply: KeyReply) -> dict[str, str]:
@@ -62,6 +65,8 @@ def _describe_result(reply: KeyReply) -> dict[str, str]:
         return result if reply == KEY_NOT_FOUND else result | {"shortAnswer": describe_error(reply)}
     if reply.revision is None:
         return result | {"answer": "done"}
+    if reply.is_duplicate:
+        return result | {"shortAnswer": f"duplicate of rev {reply.revision}"}
     return result | ({"shortAnswer": f"acked, rev {reply.revision}"} if reply.value is None else {})
 
 
@@ -80,6 +85,7 @@ class CallReader:
         self._send_times: list[Nanos] = []  # when each call began
         self._delivery_count = 0
         self._reads: list[Exchange] = []
+        self._buckets: set[str] = set()  # once there are several, a caption names its own
 
     def is_reading(self, at: Nanos) -> bool:
         """Return whether a get was waiting for its reply at this time."""
@@ -140,10 +146,12 @@ class CallReader:
         self.clients[exchange.reply_to] = exchange.client
         if call.op == "read":
             self._reads.append(exchange)
+        self._buckets.add(call.bucket)
+        place = f" in bucket {call.bucket}" if call.key and len(self._buckets) > 1 else ""
         return PlayerEvent(
             self._to_micros(exchange.sent),
             "request" if call.key else "create",
-            f"{exchange.client} {call.text}{',' * call.is_conditional} through "
+            f"{exchange.client} {call.text}{',' * call.is_conditional}{place} through "
             f"{exchange.server}{suffix}",
             change=call.build_patch(result),
             sender=exchange.client,

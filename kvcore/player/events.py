@@ -324,6 +324,8 @@ class EventReader:
 
     def _on_role_change(self, record: Trace, replica: TracedReplica) -> None:
         name, group, before = record.server, str(record.fields["group"]), replica.term
+        if record.fields["role"] == replica.role == "leader" and record.fields["term"] == before:
+            return  # a single voter repeats its role when it gets peers
         replica.apply(record)
         role, term = replica.role, replica.term
         change: dict[str, Any] = {"role": role, "term": term}

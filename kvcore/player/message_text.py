@@ -14,7 +14,7 @@ _REFUSAL_TEXTS: dict[Field, str] = {  # by the reason that Raft reported
     "active leader": "it has recently heard from the leader, {other}",
     "custom rule": "its custom vote rule says no",
     "voted": "its vote in term {term} went to {other}",
-    "newer log": "its log is newer than {to}'s",
+    "newer log": "its log was newer than {to}'s when it read the request",
     "newer lost log": "the log that it has lost was newer than {to}'s",
     "mismatch": "their logs don't match yet",
 }

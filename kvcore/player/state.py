@@ -9,7 +9,7 @@
     partition   {"n1": {"n2": true}}            nothing passes between these two
     cuts        {"n1": {"n2": true}}            what n1 sends to n2 is lost
     groups      {"KV_config": {"replicas": {"n1": {"role": "leader", "term": 2, "vote": "n1",
-                 "votes": {"n1": true}, "refusals": {"n3": "its log is newer than n1's"},
+                 "votes": {"n1": true}, "refusals": {"n3": "it has no log yet"},
                  "voters": 3, "last": 5, "commit": 4, "synced": 5,
                  "log": {"5": 2},               the term of each entry, by its index
                  "truncated": {"5": 1}}},

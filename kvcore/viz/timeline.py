@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from msgspec.structs import replace
 
 from kvcore.limits import MILLISECOND_NS, Nanos
+from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.peer_messages import TracedMessage, read_messages
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Field, Trace, read_int
@@ -134,22 +135,30 @@ def add_commit_notices(
     return replace(timeline, messages=tuple(arrows), left_out=_describe_omitted(omitted))
 
 
-def add_forwarded(
+def add_forwarded_gets(
     timeline: Timeline,
     records: Iterable[Trace],
+    gets: Iterable[Exchange],
     since: Nanos,
     until: Nanos,
-    *,
-    requests: Mapping[str, str],
-    replies: Mapping[str, str],
 ) -> Timeline:
-    """Add the client messages that servers passed on. Both mappings give labels by subject."""
-    to_ms, arrows = _TimeWindow(since, until).to_ms, list(timeline.messages)
+    """Add the way to and from another server for each get that one answered.
+
+    Routing also sends a get to replicas that ignore it, so only a reply identifies its recipient.
+    """
+    routed: dict[Field, list[TracedMessage]] = {}  # by subject
     for message in read_messages(record for record in records if since <= record.time <= until):
-        subject = str(message.fields["subject"]) if message.fields.get("frame") == "message" else ""
-        if label := requests.get(subject) or replies.get(subject):
-            arrow = _build_arrow(message, "", to_ms)
-            arrows.append(replace(arrow, label=label, is_reply=subject in replies))
+        if message.fields.get("frame") == "message":
+            routed.setdefault(message.fields["subject"], []).append(message)
+    to_ms, arrows = _TimeWindow(since, until).to_ms, list(timeline.messages)
+    for get in gets:
+        for reply in routed.get(get.reply_to, ()):
+            route = get.server, reply.sender, get.arrived
+            sent = [
+                m for m in routed.get(get.subject, ()) if (m.sender, m.receiver, m.sent) == route
+            ]
+            arrows += [replace(_build_arrow(m, "", to_ms), label="forwarded get") for m in sent[:1]]
+            arrows.append(replace(_build_arrow(reply, "", to_ms), label="reply", is_reply=True))
     return replace(timeline, messages=tuple(arrows))
 
 

@@ -11,7 +11,7 @@ import pytest
 from nats.errors import TimeoutError as NatsTimeoutError
 
 from kvcore.cluster import Cluster, run_isolated
-from kvcore.lab import overview, timeline
+from kvcore.lab import overview, stream, timeline
 from kvcore.player.events import EventReader
 from kvcore.raft.kvcore_raft import KvcoreRaft
 from kvcore.sim.simulation import Simulation
@@ -247,3 +247,65 @@ def test_wait_mentions_only_recorded_heartbeats():
     with_beats = "n1 is the leader, and its heartbeats keep n2 and n3 following it."
     assert build_captions(part)[-1] == with_beats
     assert build_captions(part | {"beats": []})[-1] == "n1 is the leader."
+
+
+def test_deduplicated_write_is_not_called_stored():
+    async def publish_twice(cluster, _):
+        js = (await cluster.connect(name="bo", server="n1")).jetstream()
+        for value in (b"11", b"33"):
+            await js.publish("$KV.b.k", value, headers={"Nats-Msg-Id": "one"})
+
+    recording, picture = record(publish_twice)
+    assert "n1 replies to bo: a duplicate of revision 2, not stored" in list_texts(recording)
+    assert ("bo", "put 33 → duplicate") in list_labels(picture)
+
+
+def test_value_with_a_comma_is_drawn_whole():
+    async def read_pair(_, kv):
+        await kv.put("k", b"a,b")
+        await kv.get("k")
+
+    assert ("ann", "get → a,b") in list_labels(record(read_pair)[1])
+
+
+def test_caption_names_the_bucket_once_there_are_two():
+    async def use_two(cluster, kv):
+        js = (await cluster.connect(name="bo", server="n1")).jetstream()
+        await (await js.create_key_value(bucket="c")).put("k", b"9")
+        await kv.get("k")
+
+    texts = list_texts(record(use_two)[0])
+    assert {"bo puts k=9 in bucket c through n1", "ann reads k in bucket b through n1"} < {*texts}
+
+
+def test_inspecting_a_bucket_adds_no_client():
+    async def inspect(cluster, _):
+        await stream(cluster, "b")
+
+    assert not [text for text in list_texts(record(inspect)[0]) if "kvcore-lab" in text]
+
+
+def test_read_of_a_recreated_bucket_is_not_called_stale():
+    async def recreate(cluster, kv):
+        await kv.put("k", b"2")
+        js = (await cluster.connect(server="n1")).jetstream()
+        await js.delete_key_value("b")
+        await js.create_key_value(bucket="b", replicas=3)
+        await kv.put("k", b"3")
+        await kv.get("k")
+
+    assert ("ann", "get → 3") in list_labels(record(recreate)[1])
+
+
+def test_scaling_up_is_not_called_an_election():
+    async def scale_up(cluster):
+        js = (await cluster.connect()).jetstream()
+        await js.create_key_value(bucket="b")
+        await js.update_stream((await js.stream_info(GROUP)).config, num_replicas=3)
+        await asyncio.sleep(1)
+        reader = EventReader(cluster.simulation, group=GROUP)
+        reader.read()
+        return [text for text in list_texts(reader.recording) if "becomes leader" in text]
+
+    elections = run_isolated(scale_up, seed=1, servers=3)
+    assert len(elections) == len(set(elections)) <= 1

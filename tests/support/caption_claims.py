@@ -63,7 +63,7 @@ CLAIMS = {
         m.latest[name].hard.term > m.leader_terms[name]
     ),
     r"(\w+) steps down .* no majority": lambda m, name: name in m.latest[name].members.voters,
-    r"(\w+) refuses .*: its log is newer than (\w+)'s": lambda m, name, other: (
+    r"(\w+) refuses .*: its log was newer than (\w+)'s.*": lambda m, name, other: (
         m.newest_ends[name] > m.campaign_ends[other]
     ),
     r"(\w+) (?:refuses|rejects) .*: it is already in term (\d+)": lambda m, name, term: (

@@ -23,7 +23,7 @@ from kvcore.sim.tracing.kv_protocol import (
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.spacetime import Timeline, TimelineCall, space_time_diagram
-from kvcore.viz.timeline import add_commit_notices, add_forwarded, add_fsyncs, timeline_of
+from kvcore.viz.timeline import add_commit_notices, add_forwarded_gets, add_fsyncs, timeline_of
 
 
 def timeline(
@@ -90,12 +90,8 @@ def collect_timeline(simulation: Simulation, bucket: str, start: Nanos, end: Nan
         until=end,
         operations=sorted(operations, key=lambda call: call.client),
     )
-    if gets := [call for call in calls if call.request.op == "get"]:
-        requests = {get.exchange.subject: "forwarded get" for get in gets}
-        replies = {get.exchange.reply_to: "reply" for get in gets}
-        events = add_forwarded(
-            events, simulation.records, start, end, requests=requests, replies=replies
-        )
+    if gets := [call.exchange for call in calls if call.request.op == "get"]:
+        events = add_forwarded_gets(events, simulation.records, gets, start, end)
     events = replace(events, operations=tuple(_hold(call, events) for call in events.operations))
     if any(call.end is None for call in operations):
         events = replace(events, min_span=(end - start) / MILLISECOND_NS)
@@ -131,6 +127,7 @@ class _Call(FrozenStruct):
     is_in_flight: bool
     gave_up: Nanos | None
     is_canceled: bool
+    deletions: int  # of the bucket, before this call; revisions start again after each
 
     @property
     def revision(self) -> int:
@@ -140,6 +137,9 @@ class _Call(FrozenStruct):
     def is_acked(self) -> bool:
         return self.request.op != "get" and self.reply.outcome == "ok"
 
+    def has_same_key(self, other: "_Call") -> bool:
+        return (self.request.key, self.deletions) == (other.request.key, other.deletions)
+
     def precedes(self, other: "_Call") -> bool:
         received = self.exchange.received
         return self.gave_up is None and received is not None and received <= other.exchange.sent
@@ -147,8 +147,9 @@ class _Call(FrozenStruct):
 
 def _find_calls(simulation: Simulation, bucket: str, start: Nanos, end: Nanos) -> Iterator[_Call]:
     """Yield the requests for the bucket's keys, as far as they had progressed at `end`."""
-    traffic = simulation.loop.network.traffic
+    traffic, deletions = simulation.loop.network.traffic, 0
     for exchange in simulation.requests():
+        deletions += exchange.subject == f"$JS.API.STREAM.DELETE.{group_name(bucket)}"
         if not start <= exchange.sent <= end or exchange.client == INTERNAL_CLIENT:
             continue
         request = parse_request(exchange.subject, exchange.headers, exchange.payload)
@@ -161,7 +162,8 @@ def _find_calls(simulation: Simulation, bucket: str, start: Nanos, end: Nanos) -
                 gave_up = None
             if seen.received is not None and gave_up is None:
                 reply = parse_reply(seen.answer_headers, seen.answer)
-            yield _Call(seen, request, reply, bool(later), gave_up, traffic.is_canceled(exchange))
+            is_canceled = traffic.is_canceled(exchange)
+            yield _Call(seen, request, reply, bool(later), gave_up, is_canceled, deletions)
 
 
 def _annotate(call: _Call, calls: Sequence[_Call], origin: Nanos) -> TimelineCall:
@@ -180,7 +182,7 @@ def _annotate(call: _Call, calls: Sequence[_Call], origin: Nanos) -> TimelineCal
     return replace(
         placed,
         label=f"{placed.label} {waiting}" if placed.end is None else placed.label,
-        problem=_find_problem(call, [c for c in calls if c.request.key == call.request.key]),
+        problem=_find_problem(call, [c for c in calls if c.has_same_key(call)]),
         reply_label="ack" if call.is_acked else "",
         is_in_flight=call.is_in_flight,
     )

@@ -34,6 +34,7 @@ class KeyReply(FrozenStruct):
     value: bytes | None = None
     is_tombstone: bool = False
     error: str | None = None
+    is_duplicate: bool = False  # `revision` belongs to an earlier write with the same message ID
 
 
 KEY_NOT_FOUND = KeyReply("failed", error="key not found")
@@ -70,8 +71,8 @@ def parse_reply(headers: bytes, payload: bytes) -> KeyReply:
         case {"message": {"seq": int(revision)} as message}:
             value, stored_headers = (b64decode(message.get(name, "")) for name in ("data", "hdrs"))
             return KeyReply("ok", revision, value, bool(_TOMBSTONE.search(stored_headers)))
-        case {"seq": int(revision)}:
-            return KeyReply("ok", revision)
+        case {"seq": int(revision)} as ack:
+            return KeyReply("ok", revision, is_duplicate=bool(ack.get("duplicate")))
     return KeyReply("ok")
 
 
