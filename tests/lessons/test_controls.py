@@ -35,8 +35,8 @@ def expect_latency(n2_ms, n3_ms):
 
 def expect_scene(scene, c_gets_no_op=False):
     endings = {
-        False: ("x=1 is not committed", "c votes for it", "e is elected, and x=1 is lost"),
-        True: ("x=1 is committed", "c refuses it", "c is elected, and x=1 is kept"),
+        False: ("a can't commit x=1", "c votes for it", "e wins, and x=1 is lost"),
+        True: ("a commits x=1", "c refuses it", "e loses, .* x=1 is kept"),
     }
     return ("sends it to b", "e is elected", "on 3 of 5 disks", *endings[c_gets_no_op])[scene - 1]
 
