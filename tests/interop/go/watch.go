@@ -239,7 +239,7 @@ func markers(r *recorder) {
 	r.note("Create(KeyTTL) there", number, err)
 	entry, err := kv.Get(ctx, "k")
 	r.note("Get", entry, err)
-	r.readUntil("Updates until the marker", w, jetstream.KeyValuePurge)
+	r.readSlowly("Updates until the marker", w, 3)
 	entry, err = kv.Get(ctx, "k")
 	r.note("Get expired", entry, err)
 	entries, err := kv.History(ctx, "k")
@@ -260,13 +260,6 @@ func markers(r *recorder) {
 	status, err := kv.Status(ctx)
 	r.note("Status", status, err)
 	r.did("Stop", w.Stop())
-}
-
-// readUntil reads up to the first entry of an operation.
-func (r *recorder) readUntil(call string, w jetstream.KeyWatcher, operation jetstream.KeyValueOp) {
-	r.read(call, w, func(entry jetstream.KeyValueEntry) bool {
-		return entry != nil && entry.Operation() == operation
-	})
 }
 
 // noMarkers lets values age away without a word.
