@@ -34,7 +34,7 @@ def test_solved_lesson_passes_in_strict_mode(lesson, approach, tmp_path):
     )
     changed = differences(nbformat.read(lesson, as_version=4), after)
     assert [each for each in changed if ": yours" not in each] == []  # only `use` output differs
-    assert len(changed) <= 1
+    assert len(changed) <= sum("use(" in cell.source for cell in after.cells)
     checks = [cell for cell in after.cells if "check(" in cell.source and "outputs" in cell]
     output = "".join(join_outputs(cell.outputs) for cell in checks)
     assert output.count("PASS") >= len(solved)
