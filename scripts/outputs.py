@@ -74,14 +74,10 @@ def clean(notebook: nbformat.NotebookNode) -> nbformat.NotebookNode:
 
 
 def create_client(notebook: nbformat.NotebookNode, **options: Any) -> NotebookClient:
-    """Return a client that treats the output of an `interactive` callback as its cell's own."""
+    """Return a client whose kernel prints no startup messages."""
     # Keep startup messages out of the cells. This may set MPLCONFIGDIR, which the kernel needs.
     import_module("matplotlib.font_manager")
-    client = NotebookClient(notebook, **options)
-    # nbclient's Output widget sends on the socket that it is polling for the cell's reply. That can
-    # consume ZeroMQ's edge-triggered wakeup, and the reply then waits until the cell's timeout.
-    client.widget_registry.clear()
-    return client
+    return NotebookClient(notebook, **options)
 
 
 def execute(notebook: nbformat.NotebookNode, folder: Path) -> None:

@@ -9,6 +9,7 @@ import sys
 from kvcore.cluster import Cluster, run
 from kvcore.cluster.cell_progress import CELL_PROGRESS
 from kvcore.cluster.notebook import SHELL, running_ipython
+from kvcore.lab.batch_runs import keep_output_in_cells
 from kvcore.lab.checks.exercise import check, hint, reveal, show_trace, use
 from kvcore.lab.diagrams.bucket_stream import stream
 from kvcore.lab.diagrams.messages import timeline
@@ -60,6 +61,7 @@ SHELL.install()  # at import time, so that even the first cluster can be opened 
 if (_shell := running_ipython()) is not None:
     CELL_PROGRESS.install(_shell)
     disable_scroll_anchoring()
+    keep_output_in_cells(_shell)
 
 # In a browser, cells cannot be interrupted and processes cannot be started.
 if sys.platform == "emscripten" and _shell is not None:

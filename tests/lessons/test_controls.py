@@ -5,13 +5,13 @@ import re
 from html import unescape
 
 import pytest
-from nbformat.v4 import new_code_cell
+from nbformat.v4 import new_code_cell, new_notebook
 
 from kvcore.lessons import find_lesson, lessons, number
 from tests.support.diagram_geometry import find_collisions
 from tests.support.lesson_files import cells, read, tags
 from tests.support.measurements import find_problems
-from tests.support.notebook import differences, run
+from tests.support.notebook import differences, join_outputs, run
 from tests.support.require import ROOT
 from tests.support.sections import split_sections
 
@@ -155,3 +155,11 @@ def test_limits_of_the_election_timeout_sliders_give_different_plots():
     assert find_problems(find_lesson("x2"), executed) == []
     lowest, highest = (cell.outputs[-1].data["image/png"] for cell in executed.cells[-2:])
     assert lowest != highest
+
+
+@pytest.mark.slow
+def test_nbclient_receives_a_controls_output_in_the_cell():
+    """If it captured the output for the widget instead, it could hang."""
+    source = "import ipywidgets, kvcore.lab\nipywidgets.interactive(lambda size=1: print(size));"
+    (cell,) = run(new_notebook(cells=[new_code_cell(source)])).cells
+    assert join_outputs(cell.outputs) == "1\n"
