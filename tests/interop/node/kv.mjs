@@ -206,7 +206,10 @@ async function markers(r) {
   }
   await r.did("Bucket.create(1s) there", () => kv.create("k", "w", "1s"));
   await r.did("Bucket.get", kv.get("k"));
-  await r.read("Bucket.watch until the marker", watch, (entry) => entry.operation === "PURGE");
+  // The delta of a live entry depends on how fast the reader is.
+  const bare = (entry) => `${entry.key}=${entry.string()} @${entry.revision} ${entry.operation}`;
+  const isMarker = (entry) => entry.operation === "PURGE";
+  await r.read("Bucket.watch until the marker", watch, isMarker, bare);
   watch.stop();
   await r.did("Bucket.get expired", kv.get("k"));
   await r.all("Bucket.history expired", kv.history({ key: "k" }));
