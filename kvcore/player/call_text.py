@@ -70,7 +70,7 @@ def describe_reply(reply: KeyReply) -> tuple[str, str]:
     if reply.revision is None:
         return "a reply", "→ a reply"
     if reply.is_duplicate:
-        return f"a duplicate of revision {reply.revision}, not stored", "→ duplicate"
+        return f"dropped as a duplicate of revision {reply.revision}", "→ duplicate"
     return f"stored as revision {reply.revision}", f"→ rev {reply.revision}"
 
 

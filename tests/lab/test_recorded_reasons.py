@@ -256,7 +256,7 @@ def test_deduplicated_write_is_not_called_stored():
             await js.publish("$KV.b.k", value, headers={"Nats-Msg-Id": "one"})
 
     recording, picture = record(publish_twice)
-    assert "n1 replies to bo: a duplicate of revision 2, not stored" in list_texts(recording)
+    assert "n1 replies to bo: dropped as a duplicate of revision 2" in list_texts(recording)
     assert ("bo", "put 33 → duplicate") in list_labels(picture)
 
 
