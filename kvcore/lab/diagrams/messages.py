@@ -22,7 +22,7 @@ from kvcore.sim.tracing.kv_protocol import (
 )
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
-from kvcore.viz.spacetime import Timeline, TimelineCall, space_time_diagram
+from kvcore.viz.spacetime import Outage, Timeline, TimelineCall, space_time_diagram
 from kvcore.viz.timeline import add_commit_notices, add_forwarded_gets, add_fsyncs, timeline_of
 
 
@@ -92,20 +92,21 @@ def collect_timeline(simulation: Simulation, bucket: str, start: Nanos, end: Nan
     )
     if gets := [call.exchange for call in calls if call.request.op == "get"]:
         events = add_forwarded_gets(events, simulation.records, gets, start, end)
-    events = replace(events, operations=tuple(_hold(call, events) for call in events.operations))
+    marked = tuple(_mark_if_buffered(call, events.outages) for call in events.operations)
+    events = replace(events, operations=marked)
     if any(call.end is None for call in operations):
         events = replace(events, min_span=(end - start) / MILLISECOND_NS)
     return replace(events, lanes=_order_lanes(events, tuple(simulation.hosts)))
 
 
-def _hold(call: TimelineCall, events: Timeline) -> TimelineCall:
+def _mark_if_buffered(call: TimelineCall, outages: Sequence[Outage]) -> TimelineCall:
     """Don't draw a request as lost while it waits in the socket of a paused server."""
-    is_held = call.reached is None and any(
+    is_buffered = call.reached is None and any(
         (outage.server, outage.label, outage.end) == (call.server, "paused", None)
         and outage.start <= call.start
-        for outage in events.outages
+        for outage in outages
     )
-    return replace(call, is_in_flight=call.is_in_flight or is_held)
+    return replace(call, is_in_flight=call.is_in_flight or is_buffered)
 
 
 def _order_lanes(events: Timeline, hosts: Sequence[str]) -> tuple[str, ...]:
