@@ -91,7 +91,7 @@ def timeline_of(
 def add_fsyncs(
     timeline: Timeline, records: Iterable[Trace], group: str, since: Nanos, until: Nanos
 ) -> Timeline:
-    """Add each server's fsyncs of the group's entries, and its commits unless it is alone."""
+    """Add each server's fsyncs of the group's entries, and its commits if it has peers."""
     to_ms = _TimeWindow(since, until).to_ms
     unsynced: dict[str, float] = {}  # by server, the time of its first append since an fsync
     writes, marks = [], list(timeline.marks)
@@ -142,7 +142,7 @@ def add_forwarded_gets(
     since: Nanos,
     until: Nanos,
 ) -> Timeline:
-    """Add the way to and from another server for each get that one answered.
+    """Add the forwarded request and its reply for each get that another server answered.
 
     Routing also sends a get to replicas that ignore it, so only a reply identifies its recipient.
     """
@@ -154,10 +154,10 @@ def add_forwarded_gets(
     for get in gets:
         for reply in routed.get(get.reply_to, ()):
             route = get.server, reply.sender, get.arrived
-            sent = [
-                m for m in routed.get(get.subject, ()) if (m.sender, m.receiver, m.sent) == route
-            ]
-            arrows += [replace(_build_arrow(m, "", to_ms), label="forwarded get") for m in sent[:1]]
+            for request in routed.get(get.subject, ()):
+                if (request.sender, request.receiver, request.sent) == route:
+                    arrows.append(replace(_build_arrow(request, "", to_ms), label="forwarded get"))
+                    break
             arrows.append(replace(_build_arrow(reply, "", to_ms), label="reply", is_reply=True))
     return replace(timeline, messages=tuple(arrows))
 
