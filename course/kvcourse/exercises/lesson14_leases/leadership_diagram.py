@@ -90,8 +90,9 @@ def describe_takeover(run: ScenarioResult) -> str:
     if stale is None:
         return f"{successor} takes over, and there is no stale write"
     is_first = all(write.source != successor for write in writes[: writes.index(stale)])
-    order, fate = "before" if is_first else "after", stale.text.removeprefix("write ")
-    return f"{successor} takes over. A stale write is {fate} {order} {successor} has written"
+    order = "before" if is_first else "after"
+    outcome = stale.text.removeprefix("write ")
+    return f"{successor} takes over. A stale write is {outcome} {order} {successor} has written"
 
 
 def draw_leadership(
@@ -120,7 +121,8 @@ def draw_leadership(
         chart.draw_lease_event(event)
     spans = sorted([*tenures, *faults, *overlaps, *gaps], key=lambda span: span.start)
     alt = " ".join(f"{s.process}: {s.label} from {s.start:.1f} to {s.end:.1f} s." for s in spans)
-    alt = f"{title}: " * bool(title) + (alt or "No process started the job.")
+    alt = alt or "No process started the job."
+    alt = f"{title}: {alt}" if title else alt
     alt += "".join(f" {e.source}: {e.text} at {e.time:.1f} s." for e in lease_events)
     alt += "".join(f" {e.source}: stale {e.text} at {e.time:.1f} s." for e in stale)
     legend = "   ".join(f"{mark} {text}" for text, (mark, _) in _WRITE_MARKS.items())
