@@ -4,7 +4,6 @@ A cluster uses your class for every replicated bucket with file storage:
 
     Cluster.sim(servers=3, consensus=MyRaft)                           in a notebook, virtual time
     kvcore serve … --consensus my_raft.py:MyRaft                       a real server
-    fault_run(seed=7, config=FaultRunConfig(consensus=MyRaft))         a fault-injection run
 
 Each server creates one instance per bucket and uses these members:
 
@@ -39,7 +38,7 @@ The messages are those of the Raft paper:
     AppendEntries(sender, term, previous_index, previous_term, entries, commit)
     AppendReply(sender, term, is_success, index)
 
-`messages` holds (recipient, message) pairs. `entries` is a tuple of entries, each with `index`,
+`messages` holds (recipient, message) pairs. `entries` is a list or tuple; an entry has `index`,
 `term` and `data`; create one with `new_entry(index, term, command)`. `AppendReply.is_success` is
 the paper's `success`. On success, `index` is the last entry that matches the leader's log; on
 rejection, it is the last index at which the two logs may match.
@@ -57,10 +56,11 @@ is never compacted, and the membership never changes.
 `KvcoreRaft` in `kvcore_raft.py` adapts kvcore's own Raft to this interface.
 """
 
-from collections.abc import Callable
+import reprlib
+from collections.abc import Callable, Iterable
 from math import ceil, isfinite
 from random import Random
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, NoReturn, Protocol, TypeAlias, cast
 
 from msgspec.structs import replace
 
@@ -154,6 +154,7 @@ class Consensus(Protocol):
 _MIN_TIMER_NS = 100_000  # a shorter timer suggests that the code counts in milliseconds
 _MAX_OUTPUTS = 1000  # per event-loop iteration
 _MESSAGES = (RequestVote, VoteReply, AppendEntries, AppendReply)
+_ENTRIES = "a list or tuple of entries, each from the log or from new_entry(index, term, command)"
 _INT_FIELDS = (
     "term",
     "index",
@@ -172,23 +173,52 @@ def new_entry(index: int, term: int, command: bytes) -> Entry:
     return Entry(index, term, EntryKind.COMMAND if command else EntryKind.NOOP, command)
 
 
+def _reject_field(owner: str, name: str, value: object, expected: str) -> NoReturn:
+    raise CustomCodeError(f"invalid {owner}: `{name}` is {value!r}; expected {expected}")
+
+
+def _check_int(owner: str, name: str, value: object) -> None:
+    number = from_numpy(value)
+    if type(number) is not int or not 0 <= number < 1 << 64:
+        _reject_field(owner, name, number, "an int from 0 to 2**64 - 1")
+
+
+def _check_entries(owner: str, entries: object) -> None:
+    if not isinstance(entries, list | tuple) or any(type(e) is not Entry for e in entries):
+        _reject_field(owner, "entries", entries, _ENTRIES)
+
+
 def _check_fields(message: Message) -> None:
     """Raise `CustomCodeError` if a message has an invalid field, such as a negative index."""
+    owner = f"{type(message).__name__} message"
     for name in message.__struct_fields__:
-        value, is_wrong = from_numpy(getattr(message, name)), False
         if name == "entries":
-            is_wrong = not isinstance(value, tuple) or any(type(e) is not Entry for e in value)
-        elif name == "sender":
-            is_wrong = not isinstance(value, str)
+            _check_entries(owner, getattr(message, name))
         elif name in _INT_FIELDS:
-            is_wrong = type(value) is not int or not 0 <= value < 1 << 64
-        if is_wrong:
-            kind = type(message).__name__
-            raise CustomCodeError(f"invalid {kind} message: `{name}` is {value!r}")
+            _check_int(owner, name, getattr(message, name))
+
+
+def _check_output(output: Output, leader: object) -> None:
+    """Raise `CustomCodeError` if a field of the output, or `leader`, has the wrong type."""
+    hard, entries, messages, commit = cast("tuple[object, ...]", output)
+    if isinstance(hard, HardState):
+        _check_int("HardState", "term", hard.term)
+    elif hard:
+        _reject_field("Output", "hard_state", hard, "HardState(term, voted_for) or None")
+    if entries and not isinstance(entries, Iterable):
+        _reject_field("Output", "entries", entries, _ENTRIES)
+    if not isinstance(messages, Iterable):
+        _reject_field("Output", "messages", messages, "a list or tuple of (recipient, message)")
+    if not isinstance(from_numpy(commit), int):
+        _reject_field("Output", "commit", commit, "an int")
+    if not isinstance(leader, str):
+        _reject_field("attribute", "leader", leader, 'the name of a server, or ""')
 
 
 def _coerce_fields(message: Message) -> Message:
-    """Convert truthy flags and NumPy integers to the bool and int that the wire format needs."""
+    """Convert truthy flags, NumPy integers and lists to the types that the wire format needs."""
+    if isinstance(message, AppendEntries):
+        message = replace(message, entries=tuple(message.entries))
     fields = message.__struct_fields__
     flags = {name: bool(getattr(message, name)) for name in fields if name.startswith("is_")}
     numbers = {name: int(getattr(message, name)) for name in fields if name in _INT_FIELDS}
@@ -222,7 +252,8 @@ class CustomRaft(Raft):
             with custom_code(NotLeader):
                 self._consensus = make(start)
             if not isinstance(getattr(self._consensus, "leader", None), str):
-                raise CustomCodeError('after __init__, `leader` must be a name, or ""')
+                text = 'after __init__, `leader` must be a name, or ""'
+                raise CustomCodeError(f"{text}; a subclass must call super().__init__(start)")
 
     @property
     def consensus(self) -> Consensus | None:
@@ -272,7 +303,7 @@ class CustomRaft(Raft):
             self._consensus.on_timer(now)
             if (delay := self._consensus.deadline() - now) < _MIN_TIMER_NS:
                 text = f"after on_timer(now), deadline() is {delay} ns after now"
-                raise CustomCodeError(f"{text}; 50 ms is 50_000_000 ns")
+                raise CustomCodeError(f"{text}; expected a later time (50 ms is 50_000_000 ns)")
 
     def propose(self, data: bytes) -> int:
         """Append a command to the log and return its index, or raise `NotLeader`."""
@@ -315,7 +346,7 @@ class CustomRaft(Raft):
                 output, leader = self._consensus.ready(), self._consensus.leader
             if not isinstance(output, Output):
                 raise CustomCodeError(f"ready() returned {output!r}, not an Output")
-            self._apply_output(output, leader)
+            self._apply_output(output, leader or "")
         ready = next_ready(self._member)
         if ready is None and self.role is Role.LEADER and not was_leader:
             return self.ready()  # Collect the no-op that `_update_role` has just proposed.
@@ -329,11 +360,13 @@ class CustomRaft(Raft):
     def _apply_output(self, output: Output, leader: str) -> None:
         """Validate the custom class's output and copy it into the Raft state."""
         member, state = self._member, self._member.state
+        _check_output(output, leader)
         hard = output.hard_state or state.hard
         if hard.term < state.hard.term:
-            raise CustomCodeError(f"the term decreased from {state.hard.term} to {hard.term}")
-        if (hard.term, hard.voted_for) != (state.hard.term, state.hard.voted_for):
-            hard = state.hard.with_vote(hard.term, hard.voted_for)
+            text = f"the term decreased from {state.hard.term} to {hard.term}"
+            raise CustomCodeError(f"{text}; expected {state.hard.term} or higher")
+        if (vote := (hard.term, hard.voted_for or "")) != (state.hard.term, state.hard.voted_for):
+            hard = state.hard.with_vote(*vote)
             member.state = replace(state, hard=hard, is_hard_written=False)
         if output.entries:
             self._write(tuple(output.entries))
@@ -356,18 +389,21 @@ class CustomRaft(Raft):
 
     def _write(self, entries: tuple[Entry, ...]) -> None:
         member, state = self._member, self._member.state
+        _check_entries("Output", entries)
         first, last = entries[0].index, state.log.last_index
-        if [entry.index for entry in entries] != list(range(first, first + len(entries))):
-            raise CustomCodeError("the indexes of `entries` are not consecutive")
+        indexes = [entry.index for entry in entries]
+        if indexes != list(range(first, first + len(entries))):
+            text = f"the indexes of `entries` are not consecutive: {reprlib.repr(indexes)}"
+            raise CustomCodeError(f"{text}; expected {first}, {first + 1} and so on")
         if first == 1:
             text = "`entries` begin with entry 1, which was there from the start"
             raise CustomCodeError(f"{text}; return only what is new")
         if first > last + 1:
-            raise CustomCodeError(f"`entries` begin at {first}, but the log ends at {last}")
+            text = f"`entries` begin at {first}, but the log ends at {last}"
+            raise CustomCodeError(f"{text}; expected at most {last + 1}")
         if (term := entries[-1].term) > state.hard.term:
-            raise CustomCodeError(
-                f"an entry has term {term}, but `hard_state` has term {state.hard.term}"
-            )
+            text = f"an entry has term {term}, but `hard_state` has term {state.hard.term}"
+            raise CustomCodeError(f"{text}; expected the server to adopt term {term} first")
         if first <= state.delivered:
             raise CustomCodeError(f"entry {first} is already applied and can't be replaced")
         truncate_and_append(member, first - 1, entries)
@@ -377,9 +413,8 @@ class CustomRaft(Raft):
         """Advance the commit index, but not past the last locally durable entry."""
         member, state = self._member, self._member.state
         if index > state.log.last_index:
-            raise CustomCodeError(
-                f"`commit` is {index}, but the log ends at {state.log.last_index}"
-            )
+            text = f"`commit` is {index}, but the log ends at {state.log.last_index}"
+            raise CustomCodeError(f"{text}; expected at most {state.log.last_index}")
         self._wanted_commit = max(self._wanted_commit, index)
         durable = min(self._wanted_commit, state.persisted)
         if durable > state.commit:

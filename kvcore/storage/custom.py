@@ -1,6 +1,6 @@
 """The interface for running your own write-ahead log on the simulated disk.
 
-    Cluster.sim(servers=3, log=MyLog)
+    Cluster.sim(servers=3, log=Log)
 
 At startup, each server creates one instance of your class, with a file that may already hold data:
 

@@ -122,6 +122,14 @@ def test_follower_rejects_proposal_with_leader_hint(adapter):
         (Output(messages=(("n2", RequestVote("n1", 2, -1, 1)),)), "`last_index` is -1"),
         (Output(messages=(("n2", AppendEntries("n1", 2, 1, 1, b"x")),)), "`entries` is b'x'"),
         (Output(messages=(("n2", RequestVote("n2", 2, 1, 1)),)), "`sender` is 'n2'"),
+        (Output(messages=(("n2", AppendEntries("n1", 2, 1, 1, [1])),)), "expected a list or tuple"),
+        (Output(messages=(("n2", RequestVote("n1", 2.0, 1, 1)),)), "is 2.0; expected an int"),
+        (Output(hard_state=(2, "n1")), "expected HardState"),
+        (Output(HardState("n1", 2)), "`term` is 'n1'; expected an int"),
+        (Output(entries=[b"x"]), "expected a list or tuple of entries"),
+        (Output(entries=new_entry(2, 1, b"x")), "expected a list or tuple of entries"),
+        (Output(messages=None), "`messages` is None; expected a list"),
+        (Output(commit=None), "`commit` is None; expected an int"),
         (None, "ready\\(\\) returned None, not an Output"),
     ],
 )
@@ -130,6 +138,21 @@ def test_rejects_invalid_output_with_reason(adapter, output, text):
     scripted.outputs = [output]
     with pytest.raises(CustomCodeError, match=text):
         raft.ready()
+
+
+def test_accepts_lists_of_entries_and_copies_them(adapter):
+    raft, scripted = adapter
+    entries = [entry := new_entry(2, 1, b"x")]
+    scripted.outputs = [Output(None, entries, [("n2", AppendEntries("n1", 1, 1, 1, entries))])]
+    ready = raft.ready()
+    entries.clear()
+    assert ready.entries == ready.send_after_persist[0][1].entries == (entry,)
+
+
+def test_none_means_no_vote_and_no_leader(adapter):
+    raft, scripted = adapter
+    scripted.leader, scripted.outputs = None, [Output(HardState(2, None))]
+    assert (raft.ready().hard.voted_for, raft.leader) == ("", "")
 
 
 def test_rejects_endless_output(adapter, monkeypatch):

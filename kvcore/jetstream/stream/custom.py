@@ -2,7 +2,7 @@
 
 A bucket is a replicated state machine: every server applies the same commands in log order. With
 
-    Cluster.sim(servers=3, store=MyStore)
+    Cluster.sim(servers=3, store=Store)
 
 each server creates one instance of your class per bucket and calls:
 
@@ -113,7 +113,7 @@ class CustomStream(Stream):
             return self._reject_publish(command, errors.wrong_last_sequence(error.last))
         if seq <= last:
             text = f"put() returned revision {seq}, but the bucket has had revision {last}"
-            raise CustomCodeError(text)
+            raise CustomCodeError(f"{text}; expected a higher one")
         if seq > last + 1:
             self.messages.skip_to(seq)
         self.messages.append(command.subject, block, command.payload, self._date)
