@@ -18,6 +18,7 @@ import msgspec
 
 from kvcore.lab.checks.exercise import get
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
+from kvcore.lab.saved_classes import CLASS_NAMES
 from kvcore.lessons import COURSE, list_learner_files, number
 from kvcore.structs import FrozenStruct
 
@@ -37,7 +38,8 @@ _CANVAS_NAME = re.compile(r"([^_]+)_(?:(?:LATE|late)_)?(\d+)_\d+_(.+)")
 _SYSTEM_FILE = re.compile(
     r"\._|\.git|\.DS_Store|\.ipynb_checkpoints|__MACOSX|__pycache__|Thumbs\.db|desktop\.ini"
 )
-_GENERATED_FILE = re.compile(r"progress\.json|my_raft(\.old-\d+)?\.py")  # by the lessons
+_SAVED_STEMS = "|".join(name.removesuffix(".py") for name in CLASS_NAMES)
+_GENERATED_FILE = re.compile(rf"progress\.json|({_SAVED_STEMS})\.old-\d+\.py")  # by the lessons
 
 
 class SubmittedFile(FrozenStruct):
@@ -262,7 +264,8 @@ class Submission:
         known = seen.union(*course.values())
         others = [name.partition(".")[0] for name in course if re.match(r"\d|build_|extra_", name)]
         others.remove(lesson.stem)
-        files = [(path, [source]) for path, source in self._modules]
+        # The builds save copies of the answers, which count only if the notebook imports them.
+        files = [(path, [text]) for path, text in self._modules if path.name not in CLASS_NAMES]
         for path, cells in self._notebooks:
             if not any(stem in path.name for stem in others):
                 files.append((path, [cell.source for cell in cells if cell.is_code]))

@@ -109,9 +109,18 @@ def test_status_accounts_for_every_file(monkeypatch, files, total, status):
     assert grade() == [("ada", total, status)]
 
 
+@pytest.mark.parametrize("module", ["my_store", "my_log", "my_raft"])
+def test_imported_module_counts_although_a_build_saves_that_name(module):
+    write({NAME: SOLVED, "mine.py": f"from {module} import Store", f"{module}.py": "Store = 1"})
+    submitted = Submission(list_files(Path("class"))).select(find_lesson("b1"))
+    assert submitted.imported == ["mine.py", f"{module}.py"]
+    assert submitted.modules[f"{module}.py"] == "Store = 1"
+
+
 def test_whole_course_folder_is_ok():
     copy_lessons(Path("class/ada"))
     others = {"build_2_write_ahead_log-Copy1.ipynb": DRAFT, "my_raft.py": "Store"}
+    others |= dict.fromkeys(["my_store.py", "my_store.old-1.py", "my_log.py"], "class Store: pass")
     write({NAME: SOLVED, "work.zip": WORK, **others}, "class/ada")
     assert grade() == [("ada", "2", "ok")]
 

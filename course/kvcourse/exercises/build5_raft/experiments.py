@@ -1,16 +1,11 @@
 """Helpers for the experiments of build 5."""
 
-import linecache
-from pathlib import Path
-from tempfile import mkdtemp
-
-from kvcore.lab import progress_file
-from kvcore.lessons import write_atomically
+from kvcore.lab.saved_classes import save_class
 from kvcore.limits import Nanos
 from kvcore.raft.custom import RequestVote, VoteReply
 from kvcourse.small_raft import SmallRaft
 
-_IMPORTS = "from kvcore.raft.custom import *\n\n\n"
+__all__ = ["NaiveRaft", "save_class"]  # learners' older notebooks import both from here
 
 
 class NaiveRaft(SmallRaft):
@@ -23,17 +18,3 @@ class NaiveRaft(SmallRaft):
             self.voted_for = request.sender
             self.restart_timer(now)
         self.send(request.sender, VoteReply(self.me, self.term, is_granted))
-
-
-def save_class(consensus: type, name: str = "my_raft.py") -> str:
-    """Save the cell that defines the class to a file next to the notebooks.
-
-    Returns:
-        `FILE:CLASS`, the value for `kvcore serve --consensus`.
-    """
-    methods = [member for member in vars(consensus).values() if hasattr(member, "__code__")]
-    cell = "".join(linecache.getlines(methods[0].__code__.co_filename))
-    progress_path = progress_file.path()
-    file = (progress_path.parent if progress_path else Path(mkdtemp())) / name
-    write_atomically(file, (_IMPORTS + cell).encode(), back_up=True)  # it may have been edited
-    return f"{file}:{consensus.__name__}"
