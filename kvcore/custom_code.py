@@ -6,10 +6,10 @@ exception, invalid result or infinite loop stops only that server, with a `Custo
 """
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from traceback import walk_tb
-from types import FrameType
+from types import FrameType, TracebackType
 from typing import Any
 
 from kvcore.portable import has_timer_signals, timer_signal
@@ -23,17 +23,35 @@ class CustomCodeError(Exception):
 
 @contextmanager
 def custom_code(*allowed: type[Exception]) -> Iterator[None]:
-    """Convert exceptions other than `allowed` to a `CustomCodeError` with the failing line."""
+    """Convert exceptions other than `allowed` to a `CustomCodeError` with the failing line.
+
+    Its traceback ends in the learner's frames, so that a post-mortem debugger opens there.
+    """
+    __tracebackhide__ = True
     try:
         yield
     except Exception as error:
         if isinstance(error, (*allowed, CustomCodeError)):
             raise
-        frames = list(walk_tb(error.__traceback__))
-        learner_frames = [entry for entry in frames if _is_learner_frame(entry[0])] or frames
-        frame, line = learner_frames[-1]
-        location = f"{frame.f_code.co_qualname}, line {line}"
-        raise CustomCodeError(f"{location}: {type(error).__name__}: {error}") from None
+        own = filter_traceback(error.__traceback__, _is_learner_frame)
+        *_, (frame, line) = walk_tb(own or error.__traceback__)
+        text = f"{frame.f_code.co_qualname}, line {line}: {type(error).__name__}: {error}"
+        raise CustomCodeError(text).with_traceback(own) from None
+
+
+def filter_traceback(
+    traceback: TracebackType | None, keep: Callable[[FrameType], bool]
+) -> TracebackType | None:
+    """Return a copy of a traceback with only the frames that `keep` accepts, or None."""
+    entries = []
+    while traceback is not None:  # Not recursive, because the error may be a RecursionError.
+        entries.append(traceback)
+        traceback = traceback.tb_next
+    copy = None
+    for entry in reversed(entries):
+        if keep(entry.tb_frame):
+            copy = TracebackType(copy, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
+    return copy
 
 
 def from_numpy(value: Any, depth: int = 3) -> Any:

@@ -10,7 +10,7 @@ from kvcore.cluster import Cluster, run
 from kvcore.cluster.cell_progress import CELL_PROGRESS
 from kvcore.cluster.notebook import SHELL, running_ipython
 from kvcore.lab.batch_runs import keep_output_in_cells
-from kvcore.lab.checks.exercise import check, hint, reveal, show_trace, use
+from kvcore.lab.checks.exercise import check, hint, replay, reveal, show_trace, use
 from kvcore.lab.diagrams.bucket_stream import stream
 from kvcore.lab.diagrams.messages import timeline
 from kvcore.lab.diagrams.raft_logs import log_stages, logs, overview
@@ -43,6 +43,7 @@ __all__ = [
     "predict",
     "preflight",
     "progress",
+    "replay",
     "reveal",
     "run",
     "show_plot",

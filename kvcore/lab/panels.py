@@ -12,7 +12,8 @@ from kvcore.cluster.notebook import running_ipython
 from kvcore.viz.palette import format_color_variables
 
 # Code in backticks, or a call such as kv.get("a") with at most one level of nested parentheses.
-_CODE = re.compile(r"`([^`]+)`|(?<![\w.])([A-Za-z_][\w.]*\((?:[^()`]|\([^()`]*\))*\))")
+_CALL = r"(?:from \S+ import \w+; )?[A-Za-z_][\w.]*\((?:[^()`]|\([^()`]*\))*\)"
+_CODE = re.compile(rf"`([^`]+)`|(?<![\w.])({_CALL})")
 # Few categories, so that stored outputs don't depend on the details of a Pygments version.
 _MARKUP_BY_TOKEN = {
     "Token.Keyword": '<b class="kv-keyword">{}</b>',

@@ -80,7 +80,7 @@ class RunPlayer:
         else:
             self._recording = _record_fault_run(outcome)
             self._title = f"Seed {outcome.seed}: {', '.join(outcome.injected)}"
-            self._summary = str(outcome)
+            self._summary = outcome.summarize()
 
     def save(self, path: str | Path, title: str = "") -> None:
         """Save the run as a standalone HTML page."""

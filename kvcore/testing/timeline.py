@@ -4,6 +4,7 @@ import math
 from collections.abc import Callable
 from typing import Literal, TypeAlias
 
+from kvcore.event_echo import echo
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Trace
 
@@ -44,6 +45,7 @@ class ScenarioTimeline:
         """Add an event at the current time."""
         if self._is_open:
             self.entries.append(TimelineEntry(self._clock(), kind, source, text))
+            echo(self.entries[-1])
             if kind == "fault":
                 self.first_fault_time = min(self.first_fault_time, self._clock())
 

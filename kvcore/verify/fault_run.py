@@ -16,7 +16,7 @@ heals all faults. Five things are checked:
 `draw_config` also draws the cluster, its bootstrap and the fault types from the seed.
 docs/fault-model.md lists the faults that a cluster has to survive.
 
-Runs are deterministic for a seed, and a failing run prints the command that reproduces it. `shrink`
+Runs are deterministic for a seed, so `fault_run(run.seed, run.config)` repeats a run. `shrink`
 removes the faults that a failure doesn't need. Replace a rule or a factory to see which runs depend
 on it.
 """
@@ -178,12 +178,13 @@ class FaultRunResult(Struct):
     violations: list[HistoryViolation] = []
     simulation: Simulation | None = None  # the finished simulation; `player(outcome)` replays it
     error_seconds: float | None = None  # virtual time of the first uncaught error
+    error: BaseException | None = None  # that error; raise it to debug it
 
     def on_exception(self, loop: AbstractEventLoop, context: dict[str, Any]) -> None:
         """Record an uncaught event-loop error, usually a failed assertion, as a violation."""
-        if self.error_seconds is None:
-            self.error_seconds = loop.time()
         error = context.get("exception")
+        if self.error_seconds is None:
+            self.error_seconds, self.error = loop.time(), error
         if isinstance(error, CustomCodeError):
             self.violations.append(HistoryViolation("consensus", f"{context['message']}: {error}"))
             return
@@ -201,6 +202,13 @@ class FaultRunResult(Struct):
         return sum(violation.kind == "lost" for violation in self.violations)
 
     def __str__(self) -> str:
+        if not self.violations:
+            return self.summarize()
+        ending = f"Run it again: {self.command}" if self.command else f"Faults: {self._schedule}"
+        return f"{self.summarize()}\n{ending}"
+
+    def summarize(self) -> str:
+        """Format the faults and the operation counts on one line, and then each violation."""
         history = self.history
         summary = (
             f"seed {self.seed}: {', '.join(self.injected)}; {len(history.operations)} operations, "
@@ -210,8 +218,7 @@ class FaultRunResult(Struct):
         )
         if not self.violations:
             return f"{summary}\nno violation"
-        rerun_hint = f"Run it again: {self.command}"
-        return "\n".join([summary, *map(str, self.violations), rerun_hint])
+        return "\n".join([summary, *map(str, self.violations)])
 
     def digest(self) -> str:
         """Return a hash of the trace and history. Identical runs have the same hash."""
@@ -222,9 +229,12 @@ class FaultRunResult(Struct):
         return f"sha256 of the trace: {checksum[:16]}"
 
     @property
+    def _schedule(self) -> str:
+        return ", ".join(map(str, self.faults))
+
+    @property
     def command(self) -> str:
-        """The shell command that reproduces this run, or Python code for a custom config."""
-        faults = ", ".join(map(str, self.faults))
+        """The shell command that reproduces this run, or "" for a custom config."""
         config = replace(self.config, schedule=None)
         presets = {
             "": FaultRunConfig(),
@@ -233,8 +243,8 @@ class FaultRunResult(Struct):
         }
         for flag, candidate in presets.items():
             if config == candidate:
-                return f'kvcore sim{flag} --seed {self.seed} --faults "{faults}"'
-        return f'fault_run({self.seed}, replace(config, schedule=read_faults("{faults}")))'
+                return f'kvcore sim{flag} --seed {self.seed} --faults "{self._schedule}"'
+        return ""
 
 
 class InvariantObserver:

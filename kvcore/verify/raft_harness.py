@@ -20,6 +20,7 @@ from typing import Any, NoReturn
 
 from msgspec.structs import replace
 
+from kvcore.event_echo import echo
 from kvcore.limits import MILLISECOND_NS, SECOND_NS, Nanos
 from kvcore.raft.core import Raft
 from kvcore.raft.custom import CustomRaft, MakeConsensus
@@ -134,9 +135,10 @@ class RaftHarness:
         self._wiped_logs: list[tuple[str, tuple[Entry, ...]]] = []
         self._start_ids, self._read_ids = count(1), count(1)
         self._initial_members = Members(tuple(self.names))
+        echo(f"a new group starts: {', '.join(self.names)}")
         if peers:
             classes = self._classes.items()
-            self._log(", ".join(f"{name} runs {(cls or Raft).__name__}" for name, cls in classes))
+            self.record(", ".join(f"{name} runs {(cls or Raft).__name__}" for name, cls in classes))
         for name in self.names:
             self._start(bootstrap_state(name, self._initial_members), DiskImage())
 
@@ -202,6 +204,12 @@ class RaftHarness:
             )
             raise InvariantViolated("Commit Quorum", evidence)
 
+    def record(self, event: str) -> None:
+        """Add a line to `trace`."""
+        line = event if self._trace_messages else f"{self.elapsed:8.4f} s  {event.strip()}"
+        self.trace.append(line)
+        echo(line)
+
     # Clients
 
     def propose(self, name: str, *commands: bytes) -> int:
@@ -209,26 +217,27 @@ class RaftHarness:
         index = 0
         for command in commands:
             index = self[name].propose(command)
-            self._log(f"{name} appends entry {index}: {command.decode()}")
+            self.record(f"{name} appends entry {index}: {command.decode()}")
         self.flush(name)
         return index
 
     def put(self, name: str, command: str) -> int:
         """Propose a client's command. Return its index, or 0 if the server is not the leader."""
         if not self.servers[name].is_up:
-            self._log(f"{name} does not receive {command}: it is down")
+            self.record(f"{name} does not receive {command}: it is down")
             return 0
+        echo(f"{name} receives from a client: {command}")
         try:
             return self.propose(name, command.encode())
         except NotLeader:
-            self._log(f"{name} rejects {command}: it is not the leader")
+            self.record(f"{name} rejects {command}: it is not the leader")
             return 0
 
     def read(self, name: str) -> int:
         """Start a linearizable read and return its ID for `served`. Raises `NotLeader`."""
         read_id = next(self._read_ids)
         self[name].read(read_id)
-        self._log(f"a client reads from {name}, leader of term {self[name].term}")
+        self.record(f"a client reads from {name}, leader of term {self[name].term}")
         self.flush(name)
         return read_id
 
@@ -286,7 +295,7 @@ class RaftHarness:
     def drop(self) -> None:
         """Drop all Raft messages in flight."""
         if self.in_flight and self._trace_messages:
-            self._log("all messages in flight are lost")
+            self.record("all messages in flight are lost")
         self.in_flight = []
 
     def partition(self, *sides: Iterable[str]) -> None:
@@ -345,11 +354,11 @@ class RaftHarness:
     def time_out(self, name: str) -> None:
         """Fire a server's timer until it acts, with a heartbeat or an election."""
         if not self.servers[name].is_up:
-            self._log(f"{name}'s timer does not fire: it is down")
+            self.record(f"{name}'s timer does not fire: it is down")
             return
         # Some consensus classes poll the clock every few milliseconds.
         if not any(self.fire_timer(name) for _ in range(_MAX_IDLE_TIMERS)):
-            self._log(f"{name}'s timer fires repeatedly, with no effect")
+            self.record(f"{name}'s timer fires repeatedly, with no effect")
 
     def expire_leases(self) -> None:
         """Advance the clock, firing no timer, until no server rejects votes to protect a leader."""
@@ -429,13 +438,13 @@ class RaftHarness:
 
     def crash(self, name: str) -> None:
         """Stop a server and discard its unsynced writes. Messages it has sent may still arrive."""
-        self._log(f"{name} crashes")
+        self.record(f"{name} crashes")
         server = self.servers[name]
         server.is_up, server.disk, server.unsynced = False, server.synced, []
 
     def restart(self, name: str, *, lose_log: bool = False) -> None:
         """Restart a server from its disk. With `lose_log`, only its term and vote survive."""
-        self._log(f"{name} restarts from its disk")
+        self.record(f"{name} restarts from its disk")
         disk = self.servers[name].synced
         if disk.hard is None:
             self._start(bootstrap_state(name, self._initial_members), disk)
@@ -450,7 +459,7 @@ class RaftHarness:
 
     def wipe(self, name: str) -> None:
         """Restart a server with an empty disk. It forgets its log, its term and its vote."""
-        self._log(f"{name} restarts with an empty disk")
+        self.record(f"{name} restarts with an empty disk")
         self._wiped_logs.append((name, self.servers[name].synced.log))
         state = rejoining_state(name)
         self._start(state, DiskImage(state.hard))
@@ -499,7 +508,7 @@ class RaftHarness:
 
     def _receive(self, to: str, message: Message) -> None:
         if self._trace_messages:
-            self._log(f"{to} receives from {message.sender}: {describe_message(message)}")
+            self.record(f"{to} receives from {message.sender}: {describe_message(message)}")
         self[to].step(message, self.now)
 
     def _deadline(self, name: str) -> Nanos:
@@ -511,7 +520,7 @@ class RaftHarness:
         raft, line = self[name], len(self.trace)
         was_follower = raft.role is Role.FOLLOWER
         if was_follower or self._trace_messages:
-            self._log(f"{name}'s timer fires")  # Logged first, because custom code may raise.
+            self.record(f"{name}'s timer fires")  # Logged first, because custom code may raise.
         raft.on_timer(self.now)
         has_output = self.flush(name)
         if not has_output:
@@ -524,31 +533,26 @@ class RaftHarness:
             for entry in self.servers[name].disk.log:
                 if entry.index >= first and self.state(name).log.term(entry.index) != entry.term:
                     self.truncated[name].append(entry)
-                    self._log(f"  {name} truncates entry {entry.index} of term {entry.term}")
+                    self.record(f"  {name} truncates entry {entry.index} of term {entry.term}")
         if ready.wipe:
-            self._log(f"  {name} discards its log and state machine, and waits for a leader's")
+            self.record(f"  {name} discards its log and state machine, and waits for a leader's")
         for entry in ready.committed:
             if ready.role is Role.LEADER and entry.kind is EntryKind.COMMAND:
                 self.committed.setdefault(entry.index, (entry, name))
                 command = entry.data.decode()
-                self._log(f"  {name} commits entry {entry.index} of term {entry.term}: {command}")
+                self.record(f"  {name} commits entry {entry.index} of term {entry.term}: {command}")
         for _, index in ready.reads:
-            self._log(f"  {name} serves the read at entry {index}")
+            self.record(f"  {name} serves the read at entry {index}")
 
     def _record_role(self, name: str, server: HarnessServer) -> None:
         role, term = server.raft.role, server.raft.term
         if (role, term) != server.traced_role:
             server.traced_role = role, term
             if role is Role.CANDIDATE:
-                self._log(f"{name} is a candidate in term {term}")
+                self.record(f"{name} is a candidate in term {term}")
             elif role is Role.LEADER:
                 self.elected.append((name, term))
-                self._log(f"  {name} leads term {term}")
-
-    def _log(self, event: str) -> None:
-        self.trace.append(
-            event if self._trace_messages else f"{self.elapsed:8.4f} s  {event.strip()}"
-        )
+                self.record(f"  {name} leads term {term}")
 
 
 def _ns(seconds: float) -> Nanos:

@@ -38,11 +38,17 @@ class WalkFailure(FrozenStruct):
         error: The violated property, or the error that stopped a server.
         script: Python statements that raise the error, given a new harness named `group`.
         group: The harness after the last statement, with its trace and logs.
+        steps: The steps that `repeat` takes.
     """
 
     error: InvariantViolated | CustomCodeError
     script: tuple[str, ...]
     group: RaftHarness
+    steps: tuple["_WalkStep", ...]
+
+    def repeat(self, group: RaftHarness) -> "WalkFailure | None":
+        """Take the same steps on a new harness. A message that it never sends is skipped."""
+        return _Walk(group).run(self.steps)
 
     def __str__(self) -> str:
         return "\n".join([*self.script, f"# {self.error}"])
@@ -108,7 +114,7 @@ class _Walk:
                 self._call("check_commit_quorum", step.server)
                 self._script.pop()  # The script needs only a check that fails.
             except (InvariantViolated, CustomCodeError) as error:
-                return WalkFailure(error, tuple(self._script), self.group)
+                return WalkFailure(error, tuple(self._script), self.group, tuple(self.taken))
             self._label_new_messages(step.number)
         return None
 

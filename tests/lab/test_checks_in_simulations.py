@@ -42,7 +42,7 @@ pytestmark = pytest.mark.usefixtures("sample_course")
 
 def test_check_creates_new_simulation_per_seed():
     assert check("91d", right)
-    assert "seed      2" in check("91d", hard_coded).text
+    assert "runs seed 2" in check("91d", hard_coded).text
 
 
 def test_error_in_simulation_shows_learner_line():

@@ -71,6 +71,14 @@ class Kernel:
         """Run one cell and return its output."""
         return self.collect(self.send(code), timeout)
 
+    def type_at_prompts(self, code: str, *lines: str) -> Reply:
+        """Run a cell that prompts for input once per line."""
+        message_id = self.send(code)
+        for line in lines:
+            self.client.get_stdin_msg(timeout=HANG_S)
+            self.client.input(line)
+        return self.collect(message_id)
+
     def stop(self) -> None:
         self.client.stop_channels()
         self.manager.shutdown_kernel(now=True)

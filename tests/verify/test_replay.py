@@ -47,13 +47,13 @@ def test_replay_command_reproduces_run(capsys):
 def test_shrinking_removes_faults_and_still_fails():
     config = replace(BLACK_BOX_CONFIG, rules={"advance_commit": commits_without_quorum})
     failed = next(found for seed in range(9) if (found := fault_run(seed, config)).violations)
-    assert str(failed).splitlines()[-1].startswith("Run it again: fault_run(")
+    assert list(read_faults(str(failed).partition("\nFaults: ")[2])) == list(failed.faults)
     shrunk = shrink(failed)
     assert len(shrunk.faults) < len(failed.faults)
     assert shrunk.violations
     assert fault_run(failed.seed, shrunk.config).digest() == shrunk.digest()
 
 
-def test_custom_config_replays_as_python_call():
+def test_custom_config_has_no_shell_command():
     outcome = fault_run(1, replace(OPERATIONAL_CONFIG, schedule=[], operations=0, has_leases=False))
-    assert outcome.command.startswith("fault_run(1, ")
+    assert outcome.command == ""

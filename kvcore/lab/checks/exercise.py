@@ -22,7 +22,7 @@ Each key of `wrong` names a mistake and becomes a hint id ("02a.revision_per_key
 `DEFAULT_HINTS` have a text, which `wrong` may replace. A verdict without a key gets the level 1
 hint ("02a.1"). A rejection reports the seed of the iteration that raised it. Solutions follow the
 check; see `answers.py`. For questions answered with a dict, see `quiz.py`; for async answers,
-`simulated_check.py`.
+`simulated_check.py`. For `replay`, see `cases.py`.
 """
 
 import os
@@ -30,12 +30,17 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Literal, TypeAlias
 
+from msgspec.structs import replace
+
 from kvcore.cluster.error_notes import silence_unawaited
 from kvcore.cluster.notebook import running_ipython
 from kvcore.custom_code import from_numpy
 from kvcore.lab import panels, progress_file
 from kvcore.lab.checks import sandbox, stubs
 from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.calls import find_variable, format_call
+from kvcore.lab.checks.cases import CheckCase
+from kvcore.lab.checks.debugging import DebuggerQuit, interrupt_on_quit, replay_case
 from kvcore.lab.checks.exercise_modules import import_exercise
 from kvcore.lab.checks.feedback import (
     CheckResult,
@@ -147,7 +152,7 @@ def grade(
         raise TypeError(f"exercise {task.id} is checked with {call}")
     placeholders = stubs.find_placeholders(dict(zip(task.names, answers, strict=True)))
     if placeholders:
-        return _build_result(task, not_attempted("; ".join(placeholders)))
+        return _build_result(task, answers, not_attempted("; ".join(placeholders)))
     cases = _SeedTracker(list(seeds if seeds is not None else range(1, task.seeds + 1)))
     learner = task.learner(from_numpy(answers))
 
@@ -165,9 +170,11 @@ def grade(
     if isinstance(outcome, sandbox.Failure) and outcome.kind == "busy":
         count = "" if len(cases) == task.seeds else f", seeds={len(cases)}"
         factor = 3 * timeout_factor
-        retry = f'check("{task.id}", {", ".join(task.names)}{count}, timeout_factor={factor:g})'
-        return _build_result(task, unknown(f"this machine is busy; {outcome.message}", more=retry))
-    return _build_result(task, _to_verdict(outcome, cases.current_seed))
+        names = ", ".join(map(find_variable, answers, task.names))
+        retry = f'check("{task.id}", {names}{count}, timeout_factor={factor:g})'
+        verdict = unknown(f"this machine is busy; {outcome.message}", more=retry)
+        return _build_result(task, answers, verdict)
+    return _build_result(task, answers, _to_verdict(outcome, cases.current_seed))
 
 
 def _require_answers(task: Exercise, answers: tuple[object, ...], call: str) -> None:
@@ -216,13 +223,29 @@ def _to_verdict(
     if outcome.kind == "ours":
         return unknown(f"the check itself failed: {outcome}")
     required = {"error": "no exception", "loop": "it returns", "wait": "it returns"}[outcome.kind]
-    return Rejected(str(outcome), required, hint=outcome.kind, trace=outcome.trace).to_verdict(seed)
+    rejection = Rejected(str(outcome), required, hint=outcome.kind, trace=outcome.trace)
+    return replace(rejection.to_verdict(seed), case=outcome.case)
 
 
-def _build_result(task: Exercise, verdict: Verdict) -> CheckResult:
+def _build_result(task: Exercise, answers: tuple[object, ...], verdict: Verdict) -> CheckResult:
+    names = tuple(map(find_variable, answers, task.names))
     if verdict.status in (VerdictStatus.PASS, VerdictStatus.UNKNOWN):
-        return CheckResult(task.id, verdict, "", "", task.names)
-    return CheckResult(task.id, verdict, *task.hint(verdict.hint), task.names)
+        return CheckResult(task.id, verdict, "", "", names)
+    if verdict.status is VerdictStatus.NOT_YET and not verdict.case and _has_code(answers):
+        verdict = replace(verdict, case=_build_seed_case(task, verdict.seed))
+    return CheckResult(task.id, verdict, *task.hint(verdict.hint), names)
+
+
+def _has_code(answers: Iterable[object]) -> bool:
+    return any(
+        any(map(callable, answer.values())) if isinstance(answer, Mapping) else callable(answer)
+        for answer in answers
+    )
+
+
+def _build_seed_case(task: Exercise, seed: int | None) -> CheckCase:
+    title, seeds = ("the fixed cases", [1]) if seed is None else (f"seed {seed}", [seed])
+    return CheckCase(title, lambda learner: task.check(learner, seeds))
 
 
 def check(
@@ -237,7 +260,7 @@ def check(
     Args:
         exercise_id: The exercise, such as "02a".
         *answers: The functions, classes or values that the exercise asks for, in order.
-        seed: Run only this case. It does not count as an attempt.
+        seed: Run only this seed. It does not count as an attempt.
         seeds: Run this many cases instead of the default number.
         timeout_factor: Multiply the time limits by this factor on a slow machine.
 
@@ -250,9 +273,14 @@ def check(
         >>> check("02a", kv_get, kv_keys)
     """
     seed_range = None if seeds is None else range(1, seeds + 1)
-    result = grade(
-        exercise_id, answers, seed_range if seed is None else [seed], timeout_factor=timeout_factor
-    )
+    chosen_seeds = seed_range if seed is None else [seed]
+    try:
+        with interrupt_on_quit():
+            result = grade(exercise_id, answers, chosen_seeds, timeout_factor=timeout_factor)
+    except DebuggerQuit:
+        result = _build_result(get(exercise_id), answers, unknown("you left the debugger"))
+        show_verdict(result)
+        return result
     _last_results[exercise_id] = result
     if seed is None:
         _graded_answers[exercise_id] = (answers, result)
@@ -308,6 +336,38 @@ def show_trace(exercise_id: str) -> None:
     else:
         text = "\n".join(result.verdict.trace) or "no trace: there were no steps to show"
     panels.show_panel(f"Trace of {exercise_id}", panels.render_preformatted(text), text=text)
+
+
+def replay(exercise_id: str, *answers: object) -> None:
+    """Run the case on which the exercise's last `check` failed, as plain Python.
+
+    Use it with `print`, `%debug` or a debugger. You may edit your answer first. There is no time
+    limit, so interrupt the kernel to stop an infinite loop. Your progress is not affected.
+
+    Raises:
+        LookupError: The exercise does not exist.
+        TypeError: The number of answers is wrong.
+        Exception: Whatever your code raises, with only your frames in its traceback.
+
+    Example:
+        >>> replay("02a", kv_get, kv_keys)
+    """
+    __tracebackhide__ = True
+    task, result = get(exercise_id), _last_results.get(exercise_id)
+    if len(answers) != len(task.names):
+        call = format_call("replay", task.id, *task.names)
+        raise TypeError(f"exercise {task.id} is replayed with {call}")
+    if result is None or result.verdict.case is None:
+        call = format_call("check", task.id, *map(find_variable, answers, task.names))
+        print_message(f"There is no failing case to replay. To look for one, run {call}")
+        return
+    if result.verdict.hint == "loop":
+        print_message("If this never ends, interrupt the kernel to see where your code is.")
+    error = replay_case(result.verdict.case, task.learner(from_numpy(answers)))
+    if running_ipython() is not None:
+        silence_unawaited()
+    if error is not None:
+        raise error from None
 
 
 def reveal(exercise_id: str) -> None:

@@ -1,6 +1,6 @@
 """Exercise verdicts and how they are displayed.
 
-A rejection shows what was observed, what was required, the seed that reproduces it, how to see the
+A rejection shows what was observed, what was required, the call that reproduces it, how to see the
 trace, and one hint. The verdicts are PASS, NOT YET, NOT ATTEMPTED and UNKNOWN. UNKNOWN means that
 the check was inconclusive; it never counts as a pass.
 
@@ -14,6 +14,8 @@ A check function returns `passed(…)`, or raises `Rejected` at the first mistak
 from collections.abc import Callable, Iterable
 from enum import Enum
 
+from kvcore.lab.checks.calls import format_call
+from kvcore.lab.checks.cases import CheckCase, find_case
 from kvcore.lab.panels import render_fields, show_panel
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
@@ -56,6 +58,8 @@ class Verdict(FrozenStruct):
     trace: tuple[str, ...] = ()
     diagram: Callable[[], Picture] | None = None  # lazy, so that grading draws nothing
     score: tuple[int, int] | None = None  # parts passed and parts in total, for partial credit
+    milestones: str = ""  # the score by milestone
+    case: CheckCase | None = None  # what `replay` runs
 
 
 def passed(observed: str = "", *, diagram: Callable[[], Picture] | None = None) -> Verdict:
@@ -73,6 +77,7 @@ class Rejected(Exception):  # noqa: N818 - checks read `raise Rejected(…)`
         trace: The steps of the failing case, one per line.
         diagram: A function that draws the failing case.
         score: The parts passed and the parts in total, for partial credit.
+        milestones: The score by milestone, if the exercise has any.
     """
 
     def __init__(
@@ -88,15 +93,15 @@ class Rejected(Exception):  # noqa: N818 - checks read `raise Rejected(…)`
         super().__init__(observed)
         self.observed, self.required, self.hint = observed, required, hint
         self.trace, self.diagram, self.score = tuple(trace), diagram, score
+        self.milestones = ""
 
     def to_verdict(self, seed: int | None = None) -> Verdict:
         """Return the verdict. If `observed` mentions a coroutine, its hint is about `await`."""
         observed, status = self.observed, VerdictStatus.NOT_YET
         lacks_await = "<coroutine object" in observed or "'coroutine' object" in observed
         hint = "await" if lacks_await else self.hint
-        return Verdict(
-            status, observed, self.required, seed, hint, self.trace, self.diagram, self.score
-        )
+        details = self.trace, self.diagram, self.score, self.milestones, find_case(self)
+        return Verdict(status, observed, self.required, seed, hint, *details)
 
 
 def not_attempted(placeholders: str = "") -> Verdict:
@@ -142,7 +147,7 @@ class CheckResult:
 
     @property
     def text(self) -> str:
-        """The verdict as plain text, at most six lines long."""
+        """The verdict as plain text, with one line per field."""
         lines = (f"  {label:<10}{' '.join(text.split())}" for label, text in _list_fields(self))
         return "\n".join([_format_heading(self), *lines])
 
@@ -170,15 +175,23 @@ def _list_fields(result: CheckResult) -> list[tuple[str, str]]:
     required_label = {VerdictStatus.NOT_ATTEMPTED: "open", VerdictStatus.UNKNOWN: "try"}.get(
         verdict.status, "required"
     )
-    rerun = f'check("{result.id}", {", ".join(result.names)}, seed={verdict.seed})'
     fields = {
+        "progress": verdict.milestones,
         "tried" if result else "observed": clip(verdict.observed),
         required_label: verdict.required,
-        "seed": "" if verdict.seed is None else f"{verdict.seed}: {rerun} runs this case alone",
-        "trace": f'show_trace("{result.id}")' if verdict.trace else "",
+        "debug" if verdict.case else "seed": _describe_rerun(result),
+        "trace": format_call("show_trace", result.id) if verdict.trace else "",
         "hint": result.hint_text,
     }
     return [(label, text) for label, text in fields.items() if text]
+
+
+def _describe_rerun(result: CheckResult) -> str:
+    case, seed = result.verdict.case, result.verdict.seed
+    if case is not None:
+        return f"{format_call('replay', result.id, *result.names)} runs {case.title}"
+    call = format_call("check", result.id, *result.names, f"seed={seed}")
+    return "" if seed is None else f"{seed}: {call} runs this case alone"
 
 
 def clip(text: str, width: int = OBSERVED_CHARACTERS) -> str:

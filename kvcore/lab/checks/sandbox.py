@@ -35,6 +35,7 @@ from kvcore import limits
 from kvcore.cluster.cell_progress import CELL_PROGRESS, report_progress
 from kvcore.custom_code import CustomCodeError
 from kvcore.lab.checks import traceback_text
+from kvcore.lab.checks.cases import CheckCase, find_case
 from kvcore.lab.checks.sampling import interrupt, sampled
 from kvcore.lab.checks.traceback_text import find_source_files
 from kvcore.sim.errors import SimulationStalled
@@ -66,6 +67,7 @@ class Failure(FrozenStruct):
     message: str
     line: str = ""
     trace: tuple[str, ...] = ()
+    case: CheckCase | None = None
 
     def __str__(self) -> str:
         return f"{self.message} at {self.line}" if self.line else self.message
@@ -238,14 +240,10 @@ def run(
     """Run `body`, which checks the code in `learner`; `timeout_factor` scales the time limits."""
     outer = _limiters[-1] if _limiters else None
     timeout_factor *= outer.timeout_factor if outer else _read_default_timeout_factor()
-    limiter, depth = (
-        _TimeLimiter(find_source_files(learner), timeout_factor, outer),
-        len(_progress_callbacks),
-    )
-    namespaces = [function.__globals__ for function in traceback_text.find_functions(learner)]
+    limiter = _TimeLimiter(find_source_files(learner), timeout_factor, outer)
     _limiters.append(limiter)
     try:
-        with limited_by_caller(), patch_user_clocks(namespaces):
+        with prepare_run(learner):
             result = _run_limited(body, learner, limiter)
         if limiter.kind == "busy" and outer is not None:
             outer.kind, outer.progress = "busy", limiter.progress
@@ -253,6 +251,17 @@ def run(
         return result
     finally:
         _limiters.remove(limiter)
+
+
+@contextmanager
+def prepare_run(learner: object) -> Iterator[None]:
+    """Give the learner's code virtual clocks, lift the simulator's time limits, and clean up."""
+    namespaces = [function.__globals__ for function in traceback_text.find_functions(learner)]
+    depth = len(_progress_callbacks)
+    try:
+        with limited_by_caller(), patch_user_clocks(namespaces):
+            yield
+    finally:
         _retain_unfinished()
         _trace_callbacks.clear()
         del _progress_callbacks[depth:]
@@ -283,6 +292,7 @@ def _run_limited(
             text,
             line,
             _build_trace(text, traceback_text.format_stack(stack)),
+            find_case(error),
         )
     return ReturnedValue(value) if limiter.kind is None else _build_timeout_failure(limiter, None)
 
@@ -296,7 +306,7 @@ def _build_timeout_failure(limiter: _TimeLimiter, error: BaseException | None) -
         limiter.steps or traceback_text.format_stack(stack),
     )
     text = f"still running after {limiter.limit}"
-    return Failure("loop", text, line, _build_trace(text, steps))
+    return Failure("loop", text, line, _build_trace(text, steps), find_case(error))
 
 
 def _build_trace(text: str, steps: tuple[str, ...]) -> tuple[str, ...]:

@@ -54,16 +54,23 @@ def extract_from_error(error: BaseException, files: Files) -> list[FrameLocation
 
     If `files` is empty (the answer is not a function), return all non-library frames.
     """
-    cause: BaseException | None = error
     fallback: list[FrameLocation] = []
-    while cause is not None:
+    for cause in walk_causes(error):
         stack = list(_walk_traceback(cause.__traceback__))
         learner_frames = [entry for entry in stack if entry[0].f_code.co_filename in files]
         if learner_frames:
             return learner_frames
         fallback = fallback or [s for s in stack if not is_library_file(s[0].f_code.co_filename)]
-        cause = cause.__cause__ or cause.__context__
     return [] if files else fallback
+
+
+def walk_causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an error and then the errors that led to it, including suppressed ones."""
+    seen: set[int] = set()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        yield error
+        error = error.__cause__ or error.__context__
 
 
 def extract_from_frame(

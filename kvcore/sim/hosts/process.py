@@ -37,6 +37,8 @@ from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.sim.network.peer_links import PeerLinks
 from kvcore.sim.network.transport import Transport
 from kvcore.sim.runtime.clock import SimulatedClock
+from kvcore.sim.runtime.coroutine_stack import strip_library_frames
+from kvcore.sim.runtime.cpu_time import is_limited_by_caller
 from kvcore.sim.runtime.journal import ClientEvent
 from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.storage.base import Batch, DiskFullError, Storage, StorageError
@@ -110,7 +112,7 @@ _NO_LIMIT = nullcontext()
 def report_failure(host: ProcessHost, loop: VirtualLoop, error: CustomCodeError) -> None:
     """Report the user code that stopped a server to the loop's exception handler (or stderr)."""
     host.note("custom-code-error", text=str(error))
-    error = error.with_traceback(None)  # hide kvcore's frames; the message names the user's line
+    error = error.with_traceback(strip_library_frames(error.__traceback__))
     loop.call_exception_handler({"message": f"{host.name} has stopped", "exception": error})
 
 
@@ -192,7 +194,8 @@ class SimulatedProcess:
     def _limit_custom_code(self) -> AbstractContextManager[None]:
         """Return a context that interrupts an infinite loop in a user-supplied class or rule."""
         is_custom = self._runs_custom_code or self.host.rules
-        return limit_cpu_time(LIMIT_SECONDS) if is_custom else _NO_LIMIT
+        needs_limit = is_custom and not is_limited_by_caller()
+        return limit_cpu_time(LIMIT_SECONDS) if needs_limit else _NO_LIMIT
 
     def _handle_custom_code_error(self, error: CustomCodeError) -> None:
         """Crash this server after an error in user code. The other servers keep running."""

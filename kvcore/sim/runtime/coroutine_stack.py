@@ -14,12 +14,14 @@ from pathlib import Path
 from types import FrameType, TracebackType
 from typing import Any
 
+from kvcore.custom_code import filter_traceback
+
 _ROOT = Path(__file__).resolve().parents[3]
 _LIBRARY_PATHS = (
     str(Path(os.__file__).parent),  # not sysconfig's: in a browser this is a zip file
     sysconfig.get_path("purelib").replace("//", "/"),  # starts with "//" in a browser
     str(_ROOT / "kvcore"),
-    str(_ROOT / "course" / "kvcourse" / "exercises"),
+    str(_ROOT / "course" / "kvcourse"),
     "<frozen",
     "<string>",
 )
@@ -51,13 +53,7 @@ def is_library_file(filename: str) -> bool:
 
 def strip_library_frames(traceback: TracebackType | None) -> TracebackType | None:
     """Return a copy of the traceback without library frames."""
-    if traceback is None:
-        return None
-    rest = strip_library_frames(traceback.tb_next)
-    frame = traceback.tb_frame
-    if is_library_file(frame.f_code.co_filename):
-        return rest
-    return TracebackType(rest, frame, traceback.tb_lasti, traceback.tb_lineno)
+    return filter_traceback(traceback, lambda frame: not is_library_file(frame.f_code.co_filename))
 
 
 def report_client_error(error: BaseException) -> None:

@@ -16,7 +16,7 @@ _callers: list[None] = []
 
 @contextmanager
 def limited_by_caller() -> Iterator[None]:
-    """Disable the simulator's time limit in this block, because the caller enforces its own."""
+    """Disable the simulator's time limits in this block, because the caller chooses its own."""
     _callers.append(None)
     try:
         yield

@@ -113,7 +113,7 @@ def _compare_with_model(store: Any, replayed: Any, rng: Random) -> None:
                 hint=hint,
                 trace=lines,
                 diagram=defer_contents(last),
-            )
+            ) from rejection
         if (stored := store.get(key)) != last.get(key):
             hint = "breaks_plain_put" if should_succeed else "stores_before_checking"
             observed = f"after {call}, which {outcome}, get({key!r}) returns {short_repr(stored)}"

@@ -1,18 +1,21 @@
 """Run scripted schedules and random walks on a learner's class."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager
 from functools import partial
 from types import MappingProxyType
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 from kvcore.custom_code import CustomCodeError
+from kvcore.lab.checks.calls import find_variable
+from kvcore.lab.checks.cases import mark_case, run_case
 from kvcore.lab.checks.check_diagrams import defer_logs
 from kvcore.lab.checks.feedback import Rejected
 from kvcore.verify import invariants
 from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import LivelockError, NoMessageError, NotElectedError, RaftHarness
-from kvcore.verify.random_walk import random_walk
+from kvcore.verify.random_walk import WalkFailure, random_walk
 
 TRACE_LINES = 60
 PEER_PREFIXES = ("SmallRaft.", "Reference.")  # error prefixes of the reference peers
@@ -25,7 +28,7 @@ INVARIANTS = {
     invariants.STATE_MACHINE_SAFETY: "all servers commit the same entry at each index",
     "Commit Quorum": "an entry is committed only once a majority has stored it",
 }
-WALK_HINT = "A random walk with reordered, duplicated and lost messages and restarts found this. show_trace has the shrunk run, and code that replays it. At which step does a server first break a rule?"
+WALK_HINT = "A random walk with reordered, duplicated and lost messages and restarts found this. The replay runs only the steps that matter. At which step does a server first break a rule?"
 
 
 Schedule: TypeAlias = Callable[[Callable[..., Any], int], Iterable[RaftHarness]]
@@ -43,7 +46,8 @@ def combine_schedules(schedules: Iterable[Schedule], hint: str) -> Schedule:
     def run_all(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
         try:
             for schedule in schedules:
-                yield from schedule(factory, seed)
+                with _mark_schedule(schedule, seed):
+                    yield from schedule(factory, seed)
         except Rejected as rejection:
             rejection.hint = hint
             raise
@@ -59,6 +63,7 @@ def run_schedules(
     *,
     walks: int = 0,
     elections: bool = True,
+    milestones: Mapping[str, Collection[Schedule]] = MappingProxyType({}),
 ) -> None:
     """Reject the class at its first failure.
 
@@ -73,25 +78,41 @@ def run_schedules(
         error_hints: Hint keys by substring of an invariant or interface violation.
         walks: The number of random walks per seed.
         elections: Whether followers time out during the walks.
+        milestones: Named groups of the schedules, for the verdict. The last includes the walks.
     """
-    total = len(schedules) + bool(walks)
     for seed in seeds:
-        for position, (schedule, hint) in enumerate(schedules.items()):
-            try:
+        passing: list[Schedule] = []
+        try:
+            for schedule, hint in schedules.items():
                 _run_schedule(schedule, factory, seed, hint, error_hints)
-            except Rejected as rejection:
-                # Servers that never stop replying would exhaust the time limit in a timed run.
-                rest = [] if rejection.hint == "endless" else list(schedules)[position + 1 :]
-                count = position + sum(_passes(later, factory, seed) for later in rest)
-                rejection.score = count, total
-                raise
-        for walk_seed in range(seed * walks, (seed + 1) * walks):
-            _run_walk(factory, walk_seed, elections, score=(total - 1, total))
+                passing.append(schedule)
+            for walk_seed in range(seed * walks, (seed + 1) * walks):
+                walk = partial(_run_walk, seed=walk_seed, elections=elections)
+                run_case(f"random walk {walk_seed}", walk, factory)
+        except Rejected as error:
+            rejection = error
+        else:
+            continue
+        # Servers that never stop replying would exhaust the time limit in a timed run.
+        rest = [] if rejection.hint == "endless" else list(schedules)[len(passing) + 1 :]
+        passing += [later for later in rest if _passes(later, factory, seed)]
+        rejection.score = len(passing), len(schedules) + bool(walks)
+        rejection.milestones = " · ".join(_score_milestones(milestones, passing, walks))
+        raise rejection
+
+
+def _score_milestones(
+    milestones: Mapping[str, Collection[Schedule]], passing: list[Schedule], walks: int
+) -> Iterator[str]:
+    for number, (name, schedules) in enumerate(milestones.items(), start=1):
+        count = sum(schedule in passing for schedule in schedules)
+        total = len(schedules) + (walks > 0 and number == len(milestones))
+        yield f"{'✓ ' * (count == total)}{name} {count} of {total}"
 
 
 def _passes(schedule: Schedule, factory: Callable[..., Any], seed: int) -> bool:
     try:
-        _run_schedule(schedule, factory, seed, "", {})
+        _run_schedule(schedule, factory, seed)
     except Rejected:
         return False
     except (AssertionError, AttributeError, LookupError, TypeError, ValueError):
@@ -99,42 +120,59 @@ def _passes(schedule: Schedule, factory: Callable[..., Any], seed: int) -> bool:
     return True
 
 
-def _run_walk(
-    factory: Callable[..., Any], seed: int, elections: bool, score: tuple[int, int]
-) -> None:
-    names = "abc" if seed % 5 else "abcde"
-    failure = random_walk(
-        partial(RaftHarness, names, factory, seed=seed), seed, elections=elections
-    )
-    if failure is not None:
-        setup = f'group = RaftHarness("{names}", {factory.__name__}, seed={seed})'
-        raise Rejected(
-            str(failure.error),
-            _describe_invariant(failure.error),
-            hint="fails_random_walk",
-            trace=[
-                *_format_trace(failure.group),
-                "",
-                "# To replay this run:",
-                setup,
-                *failure.script,
-            ],
-            diagram=defer_logs(failure.group),
-            score=score,
-        )
+def _choose_names(walk_seed: int) -> str:
+    return "abc" if walk_seed % 5 else "abcde"
+
+
+def _run_walk(factory: Callable[..., Any], seed: int, elections: bool) -> None:
+    make_group = partial(RaftHarness, _choose_names(seed), factory, seed=seed)
+    if failure := random_walk(make_group, seed, elections=elections):
+        title = f"random walk {seed}, shrunk to {len(failure.steps)} steps"
+        with mark_case(title, partial(_repeat_walk, failure, seed)):
+            _reject_walk(failure, seed, factory)
+
+
+def _repeat_walk(original: WalkFailure, seed: int, factory: Callable[..., Any]) -> None:
+    if failure := original.repeat(RaftHarness(_choose_names(seed), factory, seed=seed)):
+        _reject_walk(failure, seed, factory)
+
+
+def _reject_walk(failure: WalkFailure, seed: int, factory: Callable[..., Any]) -> NoReturn:
+    name = find_variable(factory, factory.__name__)
+    setup = f'group = RaftHarness("{_choose_names(seed)}", {name}, seed={seed})'
+    raise Rejected(
+        str(failure.error),
+        _describe_invariant(failure.error),
+        hint="fails_random_walk",
+        trace=[
+            *_format_trace(failure.group),
+            "",
+            "# The same run as code:",
+            setup,
+            *failure.script,
+        ],
+        diagram=defer_logs(failure.group),
+    ) from failure.error
+
+
+def _mark_schedule(schedule: Schedule, seed: int) -> AbstractContextManager[None]:
+    name = schedule.__name__.lstrip("_").removeprefix("check_").replace("_", " ")
+    title = f'the schedule "{name}" with seed {seed}'
+    return mark_case(title, partial(_run_schedule, schedule, seed=seed))
 
 
 def _run_schedule(
     schedule: Schedule,
     factory: Callable[..., Any],
     seed: int,
-    fallback: str,
-    error_hints: Mapping[str, str],
+    fallback: str = "",
+    error_hints: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
     group: RaftHarness | None = None
     try:
-        for group in schedule(factory, seed):  # noqa: B007 - the rejection needs the last one
-            pass
+        with _mark_schedule(schedule, seed):
+            for group in schedule(factory, seed):  # noqa: B007 - the rejection needs the last one
+                pass
     except (Rejected, *_HARNESS_ERRORS) as error:
         rejection = _explain_error(error, group, _find_hint(error, error_hints) or fallback)
         if group is not None:

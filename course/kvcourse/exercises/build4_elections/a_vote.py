@@ -65,7 +65,7 @@ class _Voter:
         replies = [msg for msg in group.pending("c", candidate) if isinstance(msg, VoteReply)]
         if not replies:
             return None
-        group.trace.append(f"  c replies: {describe_message(replies[0])}")
+        group.record(f"  c replies: {describe_message(replies[0])}")
         observed = f"{candidate} asks c in term {term}, and c replies in term {replies[0].term}"
         expect(replies[0].term >= term, observed, f"in term {term}", "ignores_newer_term")
         return replies[0].is_granted

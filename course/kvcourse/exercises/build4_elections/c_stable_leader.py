@@ -131,7 +131,7 @@ def check_determinism(factory: Callable[..., Any], seed: int) -> Iterator[RaftHa
         # The trace has no timestamps, so two different runs often have the same one.
         for name in 2 * group.names:
             group.time_out(name)
-            group.trace.append(f"{name}'s next deadline is {group[name].deadline()}")
+            group.record(f"{name}'s next deadline is {group[name].deadline()}")
         runs.append(group.trace)
     expect(
         runs[0] == runs[1],
@@ -146,11 +146,14 @@ def check_vote_resets_timer(factory: Callable[..., Any], seed: int) -> Iterator[
     group = make_group_near_timeout(factory, seed)
     yield group
     log, term = group.state("b").log, group.state("b").hard.term + 1
+    deadline = group["b"].deadline()
     group.inject("b", RequestVote("a", term, log.last_index, log.last_term))
     if group.state("b").hard.voted_for == "a":
         observed = f"b votes for a in term {term}, and a moment later it campaigns against a"
-        required = "b resets its election timer when it votes"
-        expect(not campaigns_soon(group), observed, required, "timer_not_reset_on_vote")
+        required = "after it votes, b waits for more than two heartbeat intervals"
+        was_reset = group["b"].deadline() != deadline
+        hint = "timeout_too_short" if was_reset else "timer_not_reset_on_vote"
+        expect(not campaigns_soon(group), observed, required, hint)
 
 
 def check_denial_keeps_timer(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -172,7 +175,7 @@ def make_group_near_timeout(factory: Callable[..., Any], seed: int) -> RaftHarne
     while (group["b"].deadline() or 0) < probe.now:
         group.fire_timer("b")
     group.now = max(group.now, probe.now - MILLISECOND_NS)
-    group.trace.append("b's election timer is about to expire")
+    group.record("b's election timer is about to expire")
     return group
 
 

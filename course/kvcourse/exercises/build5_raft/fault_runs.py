@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import clip, print_message
 from kvcore.lab.checks.stubs import is_stub
+from kvcore.lab.checks.traceback_text import extract_from_error, format_stack
 from kvcore.raft.custom import MakeConsensus
 from kvcore.verify.fault_run import FaultRunResult, fault_run, shrink
 from kvcourse.exercises.lesson13_testing.fault_runs import SHORT_RUN
@@ -60,6 +61,8 @@ def find_failing_run(consensus: MakeConsensus, seeds: Iterable[int]) -> FaultRun
             faults = [f"{fault.name} at {fault.at:.2f} s" for fault in run.faults]
             print_message(f"seed {seed}: {', '.join(faults) or 'no faults'}")
             print_message(f"  {clip(f'{run.violations[0].kind}: {run.violations[0].text}')}")
+            for line in format_stack(extract_from_error(run.error, {})) if run.error else ():
+                print_message(f"  {line}")
             return run
     return None
 

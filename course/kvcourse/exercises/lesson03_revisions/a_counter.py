@@ -147,7 +147,7 @@ def _reject_run(jobs: Jobs, run: CounterRun, hint: str, count: str, seed: int) -
         hint=hint,
         trace=replay.trace(),
         diagram=defer_interleaving(replay.exchanges),
-    )
+    ) from next(iter(run.interleaving.errors.values()), None)
 
 
 async def _check_retry_limit(cluster: BaseCluster, increment: Increment, seed: int) -> None:
@@ -176,7 +176,7 @@ async def _check_retry_limit(cluster: BaseCluster, increment: Increment, seed: i
         observed = f"increment gave up after {tries} rejections"
         raise Rejected(
             observed, f"it retries for at least {MIN_ATTEMPTS} rejections", hint="gives_up_early"
-        )
+        ) from error
     calls = [describe(exchange) for exchange in harness.recorder.exchanges]
     is_put = any(operation.request.startswith("puts") for operation in calls)
     raise Rejected(
@@ -192,7 +192,7 @@ async def _check_retry_limit(cluster: BaseCluster, increment: Increment, seed: i
         else "retries_forever",
         trace=["the last requests; another client puts a new value before each update:"]
         + [f"  {operation.text}" for operation in calls[-12:]],
-    )
+    ) from error
 
 
 def _describe_result(

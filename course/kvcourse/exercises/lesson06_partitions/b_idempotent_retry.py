@@ -8,7 +8,7 @@ because of a write that is never committed.
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Collection
 from random import Random
 from typing import Any
 
@@ -91,10 +91,9 @@ class StoreOnceCall(Struct):
     },
     compare="One solution reads the history only after a rejection; the other reads it before every attempt. Both reuse the revision, which makes the retry idempotent, and return None only once another value follows it.",
 )
-def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+def check(learner: Any, seeds: Collection[int]) -> Verdict:
     """Run one partition scenario per seed. Even seeds commit an update after its timeout."""
     calls = late = 0
-    seeds = list(seeds)
     for seed in seeds:
         result = in_simulation(_run_scenario, learner, seed=seed, servers=SERVERS_COUNT)
         calls, late = calls + result[0], late + result[1]
@@ -287,7 +286,7 @@ def _check_call(scenario: PartitionScenario, call: StoreOnceCall, log: list[Buck
         diagram=defer_strip(
             entries, f"The entries of the key {call.key!r} after the partition healed"
         ),
-    )
+    ) from call.error
 
 
 def _describe_exchange(exchange: Exchange) -> str:

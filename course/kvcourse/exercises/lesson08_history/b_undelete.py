@@ -167,7 +167,7 @@ async def _check_case(
         hint=hint,
         trace=trace,
         diagram=defer_strip(entries, f"The history of {case.key!r} before your call"),
-    )
+    ) from (result if isinstance(result, Exception) else None)
 
 
 async def _list_retained(kv: KeyValue, key: str) -> list[KeyValue.Entry]:

@@ -22,9 +22,11 @@ from nats.js.api import ConsumerConfig
 from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError
 
 from kvcore.lab.checks.answers import solution
+from kvcore.lab.checks.cases import run_case
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
-from kvcore.testing import ApplicationProcess, Scenario, find_failure, simulate
+from kvcore.testing import ApplicationProcess, Scenario
+from kvcore.testing.run import run_scenario
 
 ACCOUNTS = ("ann", "bo")
 ACK_WAIT_SECONDS = 2
@@ -71,8 +73,16 @@ _EXACT_BALANCES = "each balance is the sum of its account's payments"
 )
 def check(run_worker: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Run the workers under each seed's faults, and compare the balances with the payments."""
+    count = 0
+    for count, seed in enumerate(seeds, start=1):
+        # A burst costs as much CPU time as all other rounds.
+        run_case(f"seed {seed}", partial(_check_seed, seed=seed, has_burst=count == 1), run_worker)
+    return passed(f"{count} run{'s' * (count != 1)} with kills, pauses, timeouts and a failover")
 
-    @simulate(shrink_runs=0)
+
+def _check_seed(run_worker: Callable[..., Any], seed: int, has_burst: bool) -> None:
+    processes: list[ApplicationProcess] = []
+
     async def test(sim: Scenario) -> None:
         workers = Workers(sim, run_worker)
         bank = Bank(sim, workers)
@@ -80,26 +90,26 @@ def check(run_worker: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
         # nats-py ends a fetch when its own server crashes, which would hide a missing timeout.
         workers.url = await bank.find_follower_url()
         sim.spawn(workers.run_process, count=2)
+        processes.extend(sim.processes)
         nemesis = asyncio.create_task(workers.run_nemesis())
         for _ in range(ROUNDS_COUNT):
             await bank.run_round()
-        if count == 1:  # a burst costs as much CPU time as all other rounds
+        if has_burst:
             await bank.run_burst()
             await bank.run_contended_round()
         await bank.crash_consumer_leader()
         await bank.run_round()
         nemesis.cancel()
 
-    count = 0
-    for seed in seeds:
-        count += 1
-        if failure := find_failure(test, [seed]):
-            if isinstance(failure.error, Rejected):
-                lines = [str(entry) for entry in failure.timeline]
-                start = max(i for i, line in enumerate(lines) if _ROUND_MARK in line)
-                failure.error.trace = tuple(lines[start:-1][:_TRACE_LINES])
-            raise failure.error  # the sandbox reports any other error with the learner's line
-    return passed(f"{count} run{'s' * (count != 1)} with kills, pauses, timeouts and a failover")
+    result = run_scenario(test, seed)
+    if isinstance(result.error, Rejected):
+        lines = [str(entry) for entry in result.timeline]
+        start = max(i for i, line in enumerate(lines) if _ROUND_MARK in line)
+        result.error.trace = tuple(lines[start:-1][:_TRACE_LINES])
+        crashes = (error for process in processes for _, error in process.crashes)
+        raise result.error from next(crashes, None)
+    if result.error is not None:
+        raise result.error  # the sandbox reports it with the learner's line
 
 
 class Workers:

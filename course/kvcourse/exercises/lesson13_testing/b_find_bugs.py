@@ -29,7 +29,7 @@ _FALSE_REPORT_POINTS = -2
     hints=(
         "Which guarantee could a build violate, and which fault would expose that?",
         "Loop over seeds and print those with violations. If twenty seeds find nothing, ask which bug the other replicas could hide, and choose a fault that hits them too.",
-        'for seed in range(20): for faults in (None, "outage"): if run_with_faults(seed, faults, build="A").violations: print(seed, faults); break. Do it for each build. Two of the five are correct.',
+        'Run `[(seed, faults) for seed in range(20) for faults in (None, "outage") if run_with_faults(seed, faults, build="A").violations]`. Do it for each build. Two of the five are correct.',
     ),
     wrong={
         "run_shows_no_violation": "The check repeated your run and found no violation. A timeout is not a violation. Did you see one with this seed, these faults and this build?",

@@ -7,20 +7,24 @@ the targeted ones with the first seed, and random faults with every seed.
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeAlias
 
 import nats.errors
 from nats.js.errors import KeyWrongLastSequenceError
 
 from kvcore.lab.checks.answers import solution
+from kvcore.lab.checks.cases import mark_case
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
-from kvcore.testing import Scenario, ScenarioFailure, find_failure, simulate
+from kvcore.testing import Scenario, ScenarioFailure, find_failure
+from kvcore.testing.run import ScenarioTest, run_scenario
 from kvcourse.exercises.lesson14_leases import election_tests as tests
 from kvcourse.exercises.lesson14_leases.election_diagnosis import diagnose, find_lease_events
 from kvcourse.exercises.lesson14_leases.job import Tenure
 from kvcourse.exercises.lesson14_leases.leadership_diagram import draw_leadership
+
+ElectionTest: TypeAlias = Callable[[tests.Election, Tenure], Awaitable[None]]
 
 SHRINK_RUNS = 8
 REQUIREMENTS = {
@@ -78,8 +82,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     for count, seed in enumerate(seeds, start=1):
         targeted = tests.TARGETED_TESTS if count == 1 else ()
         for body in (*targeted, tests.inject_random_faults):
-            if failure := find_failure(build_test(body, *learner), [seed]):
-                _reject_failure(failure, learner)
+            _run_test(body, seed, learner)
     return passed(
         "a killed, a paused and a partitioned leader, lost renewals, a server crash, a restart of all servers, "
         f"and random faults with {count} seed{'s' * (count != 1)}"
@@ -87,19 +90,33 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
 
 
 def build_test(
-    body: Callable[[tests.Election, Tenure], Awaitable[None]],
+    body: ElectionTest,
     bucket_options: Mapping[str, Any],
     elector: Callable[..., Any],
-) -> Callable[..., None]:
+) -> ScenarioTest:
     """Return a simulated test that starts the electors and then runs `body`."""
 
-    @simulate(like="nats", shrink_runs=SHRINK_RUNS)
     async def test(sim: Scenario) -> None:
         election = tests.Election(sim, elector)
         count = 2 if body in tests.TARGETED_TESTS else 3
         await body(election, await election.start(bucket_options, count))
 
     return test
+
+
+def _run_test(body: ElectionTest, seed: int, learner: Any) -> None:
+    title = f'the test "{body.__name__.replace("_", " ")}" with seed {seed}'
+    with mark_case(title, partial(_run_once, body, seed, None)):
+        failure = find_failure(build_test(body, *learner), [seed], shrink_runs=SHRINK_RUNS)
+    if failure:
+        with mark_case(title, partial(_run_once, body, seed, failure.schedule)):
+            _reject_failure(failure, learner)
+
+
+def _run_once(body: ElectionTest, seed: int, faults: str | None, learner: Any) -> None:
+    result = run_scenario(build_test(body, *learner), seed, faults=faults)
+    if result.error is not None:
+        _reject_failure(ScenarioFailure(result, result.faults, 0, is_repeatable=True), learner)
 
 
 def _is_valid(options: object) -> bool:
@@ -133,7 +150,7 @@ def _reject_failure(failure: ScenarioFailure, learner: Any) -> NoReturn:
         hint=diagnose(error, failure.result, learner[0]),
         trace=failure.format_run().splitlines(),
         diagram=partial(draw_leadership, failure.result, list(find_lease_events(failure.result))),
-    )
+    ) from cause
 
 
 # Solutions, which `reveal` prints.

@@ -127,7 +127,9 @@ class _FaultyCluster(SimulatedCluster):
         """Return whether a server that the procedure added votes in the bucket's group."""
         return any(name in view.voters for view in self.views(BUCKET) for name in self._new)
 
-    def reject(self, observed: str, required: str, hint: str) -> None:
+    def reject(
+        self, observed: str, required: str, hint: str, cause: BaseException | None = None
+    ) -> None:
         """Record the first mistake. If it were raised here, the procedure could catch it."""
         if self.mistake is None:
             self.mistake = Rejected(
@@ -136,6 +138,7 @@ class _FaultyCluster(SimulatedCluster):
                 hint=hint,
                 trace=self._steps,
             )
+            self.mistake.__cause__ = cause
 
     def _check_shutdown(self, name: str | None) -> None:
         self._record(f"{name} is shut down")
@@ -197,7 +200,7 @@ async def _check_endless_copy(cluster: _FaultyCluster, procedure: Any) -> None:
     if call.done() and not cluster.has_new_voter():
         outcome = f"raised {type(call.exception()).__name__}" if call.exception() else "returned"
         observed = f"{outcome} after {cluster.time() - start:.0f} s"
-        cluster.reject(observed, "it waits until the copy is done", "gives_up")
+        cluster.reject(observed, "it waits until the copy is done", "gives_up", call.exception())
     call.cancel()
 
 
@@ -212,7 +215,7 @@ async def _check_replacement(cluster: _FaultyCluster, procedure: Any) -> None:
             observed, hint = f"raised {type(error).__name__}", "stops_at_error"
         else:
             raise
-        cluster.reject(observed, "a completed replacement", hint)
+        cluster.reject(observed, "a completed replacement", hint, error)
     _check_final_state(cluster)
 
 

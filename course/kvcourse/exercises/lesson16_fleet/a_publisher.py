@@ -7,7 +7,7 @@ contents.
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -179,9 +179,8 @@ class PublishResult(FrozenStruct):
     },
     compare="One reads the history only after a rejection. The other reads it before every attempt, which costs an extra request. Both keep the original expected revision, so retries are idempotent.",
 )
-def check(learner: Any, seeds: Iterable[int]) -> Verdict:
+def check(learner: Any, seeds: Collection[int]) -> Verdict:
     """Test the learner's `publish` against every `PublishCase`, once per seed."""
-    seeds = list(seeds)
     for seed in seeds:
         in_simulation(_check_cases, learner, CASES, seed=seed)
     for seed in seeds:
@@ -236,7 +235,7 @@ async def _check_cases(
                     *map(_format_entry, entries),
                 ],
                 diagram=partial(_draw_call, call, entries),
-            )
+            ) from call.error
 
 
 async def _run_case(

@@ -88,7 +88,7 @@ class ClientScenario:
             outcome = f"ended with {type(error).__name__}" if error else "returned"
             raise Rejected(
                 f"follow {outcome}", "it runs as long as the service", hint="follow_exits"
-            )
+            ) from error
         self.service.tick(self.fleet.clock())
         actual = self.service.client.get()
         self.steps.append(f"{self.fleet.clock():6.1f} s    get() returns {_format_release(actual)}")

@@ -5,10 +5,12 @@ pass its own check.
 """
 
 from collections.abc import Collection, Mapping
+from contextlib import AbstractContextManager
 from typing import Any
 
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.answers import solution
+from kvcore.lab.checks.cases import mark_case
 from kvcore.lab.checks.exercise import exercise, grade
 from kvcore.lab.checks.feedback import (
     CheckResult,
@@ -68,24 +70,16 @@ def check(components: Any, seeds: Collection[int]) -> Verdict:
     passed_days = 0 if failures else sum(day.problem is None for day in days)
     score = len(components) - len(failures) + passed_days, len(components) + len(seeds)
     day = days[-1]
-    if day.problem is not None:
-        hint, observed, required = day.problem
-        raise Rejected(
-            observed,
-            required,
-            hint=hint,
-            trace=day.trace,
-            diagram=day.draw,
-            score=score,
-        )
+    with _mark_day(day.seed):
+        _check_day(day, score)
     if not failures:
         return passed(
             f"{len(days)} of {len(days)} days, and each component's own check", diagram=day.draw
         )
-    failure = failures[0]
+    name, failure = next(iter(failures.items()))
     if failure.verdict.status is not VerdictStatus.NOT_YET:
         return failure.verdict
-    raise Rejected(
+    rejection = Rejected(
         f"{failure.names[0]} fails {failure.id}: {failure.verdict.observed}",
         f'check("{failure.id}", {failure.names[0]}) passes',
         hint="component_fails",
@@ -93,6 +87,22 @@ def check(components: Any, seeds: Collection[int]) -> Verdict:
         diagram=day.draw,
         score=score,
     )
+    if (case := failure.verdict.case) is None:
+        raise rejection
+    with mark_case(f"{case.title} of {failure.id}", lambda edited: case.run(edited[name])):
+        raise rejection
+
+
+def _mark_day(seed: int) -> AbstractContextManager[None]:
+    return mark_case(f"game day {seed}", lambda edited: _check_day(run_game_day(edited, seed)))
+
+
+def _check_day(day: GameDayResult, score: tuple[int, int] | None = None) -> None:
+    if day.problem is not None:
+        hint, observed, required = day.problem
+        raise Rejected(
+            observed, required, hint=hint, trace=day.trace, diagram=day.draw, score=score
+        ) from day.client_error
 
 
 def _run_days(components: Mapping[str, Any], seeds: Collection[int]) -> list[GameDayResult]:
@@ -100,19 +110,20 @@ def _run_days(components: Mapping[str, Any], seeds: Collection[int]) -> list[Gam
     days: list[GameDayResult] = []
     with sandbox.track_progress(lambda: f"{len(days)} of {len(seeds)} days"):
         for seed in seeds:
-            days.append(run_game_day(components, seed))
+            with _mark_day(seed):
+                days.append(run_game_day(components, seed))
             if days[-1].problem is not None:
                 break
     return days
 
 
-def _check_components(components: Mapping[str, Any]) -> list[CheckResult]:
+def _check_components(components: Mapping[str, Any]) -> dict[str, CheckResult]:
     """Return the results of the components that do not pass their own exercise."""
-    results: list[CheckResult] = []
+    results: dict[str, CheckResult] = {}
     with sandbox.track_progress(lambda: f"{len(results)} of {len(components)} components"):
         for name, exercise_id in COMPONENT_EXERCISES.items():
-            results.append(grade(exercise_id, (components[name],)))
-    return [result for result in results if not result]
+            results[name] = grade(exercise_id, (components[name],))
+    return {name: result for name, result in results.items() if not result}
 
 
 # Solutions, which `reveal` prints.

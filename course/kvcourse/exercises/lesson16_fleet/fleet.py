@@ -124,7 +124,7 @@ class Service:
         if not inspect.isawaitable(following):
             raise TypeError(f"{type(self.client).__name__}.follow() must be an `async def`")
         self.task = asyncio.ensure_future(following)
-        self.task.add_done_callback(_retrieve_exception)
+        self.task.add_done_callback(self.fleet.record_client_error)
 
     async def stop(self) -> None:
         """Cancel `follow` and close the connection."""
@@ -187,6 +187,7 @@ class Fleet:
         self._began = cluster.now()
         self._partitioned_zone = ""
         self._client_names: set[str] = set()
+        self.client_error: BaseException | None = None
         self._entries: dict[int, KeyValue.Entry] = {}
         self.faults: dict[str, tuple[float, float]] = {}  # description -> (start, end) in seconds
         self._tasks: list[asyncio.Future[None]] = []
@@ -360,11 +361,10 @@ class Fleet:
                 service.tick(self.clock())
             await asyncio.sleep(TICK_SECONDS)
 
-
-def _retrieve_exception(task: "asyncio.Future[None]") -> None:
-    """Keep asyncio from logging a failed `follow`; the service keeps its last release."""
-    if not task.cancelled():
-        task.exception()
+    def record_client_error(self, task: "asyncio.Future[None]") -> None:
+        """Keep the first error that ends a `follow`. Its service keeps running its last release."""
+        error = None if task.cancelled() else task.exception()
+        self.client_error = self.client_error or error
 
 
 def _describe_release(entry: KeyValue.Entry, before: KeyValue.Entry | None) -> str:

@@ -61,6 +61,7 @@ class GameDayResult(FrozenStruct):
     trace: tuple[str, ...]
     draw: Callable[[], Picture]
     changes: tuple[dict[str, float | str], ...]  # see Fleet.list_changes
+    client_error: BaseException | None  # the first error that ended a client's `follow`
 
 
 def run_game_day(components: Mapping[str, Any], seed: int) -> GameDayResult:
@@ -90,7 +91,9 @@ async def _simulate_day(
     draw = await fleet.prepare_picture(f"Game day {seed}: {summary}")
     trace = (summary, *await fleet.format_timeline())
     await fleet.close()
-    return GameDayResult(seed, problem, trace, draw, tuple(fleet.list_changes()))
+    return GameDayResult(
+        seed, problem, trace, draw, tuple(fleet.list_changes()), fleet.client_error
+    )
 
 
 async def _run_operator(

@@ -1,0 +1,69 @@
+"""Run one case of a check as plain Python, for `print`, `%debug` and debuggers."""
+
+import bdb
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from kvcore.custom_code import CustomCodeError
+from kvcore.event_echo import echo_events
+from kvcore.lab.checks import sandbox
+from kvcore.lab.checks.cases import CheckCase
+from kvcore.lab.checks.feedback import Rejected, clip, print_message
+from kvcore.lab.checks.traceback_text import walk_causes
+from kvcore.sim.runtime.coroutine_stack import strip_library_frames
+
+
+class DebuggerQuit(KeyboardInterrupt):
+    """The learner left pdb with `q`."""
+
+
+@contextmanager
+def interrupt_on_quit() -> Iterator[None]:
+    """Make pdb's `q` raise `DebuggerQuit`, and skip the remaining breakpoints of this block.
+
+    Servers and retry loops would catch pdb's own exception, and other tasks run before they stop.
+    """
+    module: Any = bdb
+    error_type, set_quit, set_trace = bdb.BdbQuit, bdb.Bdb.set_quit, bdb.Bdb.set_trace
+
+    def quit_all(debugger: bdb.Bdb) -> None:
+        set_quit(debugger)
+        module.Bdb.set_trace = lambda *_arguments: None
+
+    module.BdbQuit, module.Bdb.set_quit = DebuggerQuit, quit_all
+    try:
+        yield
+    finally:
+        module.BdbQuit, module.Bdb.set_quit, module.Bdb.set_trace = error_type, set_quit, set_trace
+
+
+def replay_case(case: CheckCase, learner: object) -> BaseException | None:
+    """Run a case, print its events and its outcome, and return the error to raise, if any."""
+    print_message(f"Replaying {case.title}")
+    try:
+        with sandbox.prepare_run(learner), interrupt_on_quit(), echo_events():
+            case.run(learner)
+    except DebuggerQuit:
+        print_message("You left the debugger.")
+    except Rejected as rejection:
+        print_message(f"✗ observed  {clip(rejection.observed)}\n  required  {rejection.required}")
+        # A check can also reject a call that the answer makes, which is no error of the answer's.
+        return None if strip_library_frames(rejection.__traceback__) else _find_own_error(rejection)
+    except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - the caller raises it
+        return _find_own_error(error) or error
+    else:
+        print_message("✓ This case passes now. Run the check again.")
+    return None
+
+
+def _find_own_error(error: BaseException) -> BaseException | None:
+    """Return the cause that passed through the learner's code, with only the learner's frames."""
+    for cause in walk_causes(error):
+        if isinstance(cause, Rejected | CustomCodeError):
+            continue
+        if isinstance(cause, Exception | KeyboardInterrupt):
+            error = cause  # After a timeout, only its CancelledError has the learner's frames.
+        if traceback := strip_library_frames(cause.__traceback__):
+            return error.with_traceback(traceback)
+    return None

@@ -1,0 +1,194 @@
+"""`replay` runs a failing case alone, and errors keep the learner's frames."""
+
+import ast
+import copy
+import linecache
+import signal
+from traceback import extract_tb
+
+import pytest
+
+from kvcore.custom_code import CustomCodeError
+from kvcore.lab import check, player, progress_file, replay
+from kvcore.lab.checks import exercise, sandbox
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lab.checks.exercise_modules import list_exercise_ids
+from kvcore.lab.checks.traceback_text import find_functions
+from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.exercises.build5_raft.fault_runs import find_failing_run
+from tests.lessons.wrong_answers import exercise_b5a
+from tests.support.grading import TIMEOUT_FACTOR
+from tests.support.kernel import Kernel
+from tests.support.wrong_answers import load_wrong_answers
+
+CELL = "<cell>"
+
+
+@pytest.fixture(autouse=True)
+def forget_results(monkeypatch):
+    monkeypatch.setattr(exercise, "_last_results", {})
+    monkeypatch.setattr(exercise, "_graded_answers", {})
+    monkeypatch.setattr(progress_file, "_memory", {})
+
+
+def edit_solution(key, code, function=None):
+    """Return the first solution's source, with `code` at the start of one or all functions."""
+    tree = ast.parse(right_answers(key)[0].source)
+    for node in ast.walk(tree):
+        is_function = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        if is_function and function in (None, node.name):
+            node.body[:0] = ast.parse(code).body
+    return ast.unparse(tree)
+
+
+def load(key, code, function=None, **variables):
+    source, namespace = edit_solution(key, code, function), {"__name__": "__main__", **variables}
+    linecache.cache[CELL] = len(source), None, source.splitlines(keepends=True), CELL
+    exec(compile(source, CELL, "exec"), namespace)
+    return tuple(namespace[name] for name in exercise.get(key).names)
+
+
+def fail_check(capsys, key, *answers):
+    result = check(key, *answers, timeout_factor=TIMEOUT_FACTOR)
+    assert f'replay("{key}", ' in capsys.readouterr().out
+    return result
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error", [KeyError, ValueError])
+def test_every_coding_exercise_keeps_prints_and_traceback(capsys, error):
+    code = f"print('my line')\nraise {error.__name__}('mine')"
+    for key in list_exercise_ids():
+        answers = load(key, code)
+        if key == "16d":
+            [client] = load("16b", code, "follow")
+            answers[0]["client"] = client
+        if find_functions(answers):
+            fail_check(capsys, key, *answers)
+            with pytest.raises(error, match="mine") as raised:
+                replay(key, *answers)
+            frame = extract_tb(raised.tb)[-1]
+            assert (frame.filename, frame.line) == (CELL, code.splitlines()[-1]), key
+            assert "my line" in capsys.readouterr().out, key
+
+
+@pytest.mark.repeat
+@pytest.mark.parametrize("key", list_exercise_ids())
+def test_every_wrong_answer_fails_again(key):
+    task = exercise.get(key)
+    for name, wrong in load_wrong_answers(key).items():
+        answers = wrong.ordered(task)
+        verdict = exercise.grade(key, answers).verdict
+        assert verdict.case or not find_functions(answers), name
+        if verdict.case:
+            outcome = sandbox.run(lambda: verdict.case.run(task.learner(answers)), answers)  # noqa: B023
+            assert isinstance(outcome, sandbox.Failure), name
+
+
+def test_prints_fall_between_the_events_of_one_schedule(capsys):
+    # Only a schedule that b4b repeats from b4a detects this.
+    code = "print('asked by', request.sender); self.voted_for = ''"
+    answers = load("b4b", code, "on_request_vote")
+    result = fail_check(capsys, "b4b", *answers)
+    progress = copy.deepcopy(progress_file.export_progress())
+    replay("b4b", *answers)
+    output = capsys.readouterr().out
+    lines = output.splitlines()
+    assert lines[0] == 'Replaying the schedule "voting rules" with seed 1'
+    assert output.count("a new group starts") == 1
+    assert lines[lines.index("asked by b") - 1].startswith("· c receives from b: vote request")
+    assert lines[-2] == f"✗ observed  {result.verdict.observed}"
+    replay("b4b", *load("b4b", "pass"))
+    assert "This case passes now" in capsys.readouterr().out
+    assert progress_file.export_progress() == progress
+
+
+@pytest.mark.slow
+def test_replays_only_the_shrunk_walk(capsys):
+    raft = exercise_b5a.RaftCandidateVotesForRival
+    verdict = fail_check(capsys, "b5a", raft).verdict
+    replay("b5a", raft)
+    lines = capsys.readouterr().out.splitlines()
+    events = [line[2:] for line in lines[2:-2] if "from a client" not in line]
+    assert events == list(verdict.trace[: verdict.trace.index("")])
+    assert lines[-2] == f"✗ observed  {verdict.observed}"
+    replay("b5a", *load("b5a", "pass"))
+    assert "This case passes now" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_infinite_loop_names_its_schedule(monkeypatch):
+    monkeypatch.setattr(sandbox, "CALL_SECONDS", 0.2)
+    result = check("b5a", *load("b5a", "while True: pass", "advance_commit"))
+    assert result.hint_id == "b5a.loop"
+    assert result.verdict.case.title.startswith("the schedule ")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not hasattr(signal, "getitimer"), reason="needs timer signals")
+@pytest.mark.parametrize("key", ["b3a", "x3c"], ids=["harness", "simulated server"])
+def test_no_timer_limits_a_replay(capsys, key):
+    timers = set()
+
+    def read_timers():
+        kinds = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
+        timers.update(map(signal.getitimer, kinds))
+
+    fail_check(capsys, key, *load(key, "return True"))
+    replay(key, *load(key, "read_timers()", read_timers=read_timers))
+    assert timers == {(0, 0)}
+
+
+def test_explains_a_call_that_has_nothing_to_replay(capsys):
+    replay("b3a", ...)
+    assert 'run check("b3a", Replication)' in capsys.readouterr().out
+    with pytest.raises(TypeError, match=r'replay\("b3a", Replication\)'):
+        replay("b3a")
+
+
+@pytest.mark.parametrize("line", ["self.rng.choice([])", "self.campaign(now)"])
+def test_error_in_a_harness_ends_in_the_learners_frame(line):
+    with pytest.raises(CustomCodeError) as raised:
+        RaftHarness("abc", *load("b5a", line, "campaign")).time_out("a")
+    assert extract_tb(raised.tb)[-1].line == line
+
+
+@pytest.mark.slow
+def test_error_in_a_fault_run_keeps_the_learners_frames(capsys):
+    run = find_failing_run(*load("b5a", "self.log[99]", "campaign"), [1])
+    assert [frame.name for frame in extract_tb(run.error.__traceback__)] == ["on_timer", "campaign"]
+    assert ": self.log[99]" in capsys.readouterr().out
+    assert "Run it again" not in f"{run} {player(run)!r}"
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("replay")
+class TestInKernel:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def kernel(cls):
+        kernel = Kernel(KVCOURSE_TIMEOUT_FACTOR=str(TIMEOUT_FACTOR))
+        kernel.run("from kvcore.lab import Cluster, check\ncluster = Cluster.sim(1)")
+        yield kernel
+        kernel.stop()
+
+    def test_pasted_call_works_and_debug_opens_in_the_method(self, kernel):
+        source = edit_solution("b5a", "self.rng.choice([])", "send_entries")
+        kernel.run(source.replace("MyRaft", "Draft") + "\nreplay = 'a variable'")
+        verdict = kernel.run('check("b5a", Draft)').result
+        reply = kernel.run(verdict.partition("  debug ")[2].partition(" runs ")[0].strip())
+        assert reply.error == "IndexError"
+        assert "raft_harness" not in reply.traceback
+        reply = kernel.type_at_prompts("%debug", "p self.me, follower", "q")
+        assert "('a', 'b')" in reply.stdout
+
+    @pytest.mark.parametrize("key", ["b5a", "03a", "10a", "14b", "16b"])
+    def test_one_q_leaves_a_breakpoint(self, kernel, key):
+        arguments = f'("{key}", {", ".join(exercise.get(key).names)})'
+        kernel.run(edit_solution(key, "undefined_name"))
+        kernel.run(f"from kvcore.lab import replay\ncheck{arguments}")
+        kernel.run(edit_solution(key, "import pdb; pdb.set_trace()"))
+        for function in ("check", "replay"):
+            reply = kernel.type_at_prompts(function + arguments, "q")
+            assert "left the debugger" in reply.stdout + reply.result
+            assert not reply.error
