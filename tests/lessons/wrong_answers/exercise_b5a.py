@@ -1,6 +1,7 @@
 """Wrong answers to exercise b5a."""
 
 from kvcore.raft.custom import AppendEntries, AppendReply, HardState, RequestVote, VoteReply
+from kvcourse.exercises.build4_elections.c_stable_leader import ElectionsRandomTimeout
 from kvcourse.exercises.build5_raft.a_full_raft import RaftPipelined, RaftResendsUnacked
 from tests.lessons.wrong_answers.vote_mixins import (
     CandidateKeepsLeader,
@@ -19,7 +20,7 @@ class _Base(VoteRules, RaftResendsUnacked):
         if is_granted:
             self.voted_for = request.sender
             self.reset_timer(now)
-        self.messages.append((request.sender, VoteReply(self.me, self.term, is_granted)))
+        self.send(request.sender, VoteReply(self.me, self.term, is_granted))
 
     def on_vote_reply(self, reply, now):
         if self.should_count(reply):
@@ -47,7 +48,7 @@ class RaftSendsOnlyHeartbeats(_Base):
     def send_entries(self, follower):
         last = self.log[-1]
         message = AppendEntries(self.me, self.term, last.index, last.term, (), self.commit)
-        self.messages.append((follower, message))
+        self.send(follower, message)
 
 
 @wrong_answer(hint="never_commits")
@@ -67,9 +68,9 @@ class RaftFollowerNeverCommits(_Base):
 @wrong_answer(hint="repeats_ready_output")
 class RaftReturnsItsMessagesAgain(_Base):
     def ready(self):
-        messages = self.messages
+        messages = self._messages
         output = super().ready()
-        self.messages = messages
+        self._messages = messages
         return output
 
 
@@ -77,7 +78,7 @@ class RaftReturnsItsMessagesAgain(_Base):
 class RaftAsksOnlyFirstPeer(_Base):
     def campaign(self, now):
         super().campaign(now)
-        self.messages = self.messages[:1]
+        self._messages = self._messages[:1]
 
 
 @wrong_answer(hint="term_not_incremented")
@@ -100,7 +101,7 @@ class RaftSwapsLastTermAndIndex(_Base):
         super().campaign(now)
         last = self.log[-1]
         request = RequestVote(self.me, self.term, last.term, last.index)
-        self.messages = [(other, request) for other in self.others]
+        self._messages = [(other, request) for other in self.others]
 
 
 @wrong_answer(hint="wrong_last_entry")
@@ -109,7 +110,7 @@ class RaftWrongLastTerm(_Base):
         term = self.term
         super().campaign(now)
         request = RequestVote(self.me, self.term, len(self.log), term)
-        self.messages = [(other, request) for other in self.others]
+        self._messages = [(other, request) for other in self.others]
 
 
 @wrong_answer(hint="leads_without_majority")
@@ -241,7 +242,7 @@ class RaftOmitsVoteReply(_Base):
 class RaftSendsToItself(_Base):
     def on_vote_reply(self, reply, now):
         super().on_vote_reply(reply, now)
-        self.messages.append((self.me, reply))
+        self.send(self.me, reply)
 
 
 @wrong_answer(hint="commits_on_minority")
@@ -570,3 +571,16 @@ class RaftTrustsRejectionIndex(_Base):
             self.send_reply(message, is_success=False, index=len(self.log))
         else:
             super().on_append(message, now)
+
+
+@wrong_answer(hint="inherits_replica")
+class RaftFromBuild4(ElectionsRandomTimeout):
+    pass
+
+
+@wrong_answer(hint="follower_lacks_leader")
+class RaftFollowerLacksLeader(_Base):
+    def on_append(self, message, now):
+        super().on_append(message, now)
+        if self.leader != self.me:
+            self.leader = ""

@@ -1,4 +1,4 @@
-"""Base classes that learners extend in builds 3 and 4.
+"""Base classes that learners extend in builds 3 to 5.
 
 `RaftMemberBase` holds the state in Figure 2 of the Raft paper and reports changes to kvcore.
 `FixedLeader` adds a permanent leader, and leaves log replication to the learner.
@@ -45,7 +45,7 @@ class RaftMemberBase:
     def ready(self) -> Output:
         """Return the state changes and messages since the last call. Called after every event."""
         common_length = min(len(self._written), len(self.log))
-        while common_length and self._written[common_length - 1] is not self.log[common_length - 1]:
+        while common_length and self._written[common_length - 1] != self.log[common_length - 1]:
             common_length -= 1
         vote = self.term, self.voted_for
         hard_state = HardState(*vote) if vote != self._written_vote else None

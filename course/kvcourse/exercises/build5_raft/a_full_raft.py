@@ -5,7 +5,7 @@ from typing import Any
 
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, passed
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcore.raft.custom import (
     AppendEntries,
     AppendReply,
@@ -16,10 +16,12 @@ from kvcore.raft.custom import (
     VoteReply,
     new_entry,
 )
+from kvcourse.exercises.build3_replication.parts import RaftMemberBase
 from kvcourse.exercises.build3_replication.run_schedule import (
     run_schedules,
 )
-from kvcourse.exercises.build5_raft.mistakes import ERROR_HINTS, HINTS, SCHEDULES
+from kvcourse.exercises.build4_elections.replica import Replica
+from kvcourse.exercises.build5_raft.mistakes import ERROR_HINTS, HINTS, MILESTONES, SCHEDULES
 
 WALKS_PER_SEED = 30
 
@@ -30,15 +32,21 @@ WALKS_PER_SEED = 30
     seeds=4,
     hints=(
         "You have written each part before. What did the base classes do between calls to your methods?",
-        "Keep the term, vote, log and commit index in the object. Each method updates them and queues messages. ready() returns whatever has changed since its last call.",
-        "Start from your Elections class of Build 4. Add step, on_timer, deadline and propose as in course/kvcourse/exercises/build4_elections/replica.py, then ready as in course/kvcourse/exercises/build3_replication/parts.py. Run the check after each method.",
+        "Work on the first milestone that fails. Each method updates the term, vote, log or commit index, and sends messages. A message from an earlier term must change none of them.",
+        "Inherit RaftMemberBase, and paste your methods from Builds 3 and 4. step: call become_follower for a higher term, then the handler. on_timer: a leader sends to each follower and sets self.timer 50 ms ahead; others call on_timeout. become_leader: set leader, next and match, and self.timer = now.",
     ),
     wrong=HINTS,
-    compare="One resends everything after the last reply, so a lost message needs no special handling. The other pipelines entries without waiting for replies, which is faster on high-latency links.",
+    compare="One resends everything after the last reply, so a lost message needs no special handling. The other pipelines entries without waiting for replies, which is faster on high-latency links. It also has its own ready().",
 )
 def check(my_raft: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Run the learner's Raft through every scripted schedule, and then through random walks."""
-    run_schedules(SCHEDULES, my_raft, seeds, ERROR_HINTS, walks=WALKS_PER_SEED)
+    if isinstance(my_raft, type) and issubclass(my_raft, Replica):
+        observed = f"{my_raft.__name__} inherits Replica, so the course's code replicates its log"
+        required = "your own replication, with RaftMemberBase or no base class"
+        raise Rejected(observed, required, hint="inherits_replica")
+    run_schedules(
+        SCHEDULES, my_raft, seeds, ERROR_HINTS, walks=WALKS_PER_SEED, milestones=MILESTONES
+    )
     return passed(f"{len(SCHEDULES)} schedules and {WALKS_PER_SEED} random walks per seed")
 
 
@@ -46,20 +54,14 @@ def check(my_raft: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
 
 
 @solution
-class RaftResendsUnacked:
+class RaftResendsUnacked(RaftMemberBase):
     """Resend all unacknowledged entries with every message."""
 
     def __init__(self, start):
-        self.me, self.others, self.rng = start.server, start.others, start.rng
-        self.term, self.voted_for = start.hard_state.term, start.hard_state.voted_for
-        self.log = list(start.log)  # the entry with index i is log[i - 1]
-        self.commit = start.applied
-        self.leader = ""
+        super().__init__(start)
         self.votes = set()
         self.match = {}  # leader only: each follower's last acknowledged index
         self.previous_index = {}  # leader only: the index after which to send
-        self.messages = []
-        self.persisted = self.term, self.voted_for, list(self.log)
         self.reset_timer(start.now)
 
     # Event handlers.
@@ -96,21 +98,6 @@ class RaftResendsUnacked:
             self.send_entries(follower)
         return len(self.log)
 
-    def ready(self):
-        term, voted_for, log = self.persisted
-        common_length = min(len(log), len(self.log))
-        while log[common_length - 1] != self.log[common_length - 1]:
-            common_length -= 1
-        is_new = (term, voted_for) != (self.term, self.voted_for)
-        hard_state = HardState(self.term, self.voted_for) if is_new else None
-        output = Output(
-            hard_state, tuple(self.log[common_length:]), tuple(self.messages), self.commit
-        )
-        log[common_length:] = self.log[common_length:]
-        self.persisted = self.term, self.voted_for, log
-        self.messages = []
-        return output
-
     # Elections.
 
     def reset_timer(self, now):
@@ -126,7 +113,7 @@ class RaftResendsUnacked:
         self.reset_timer(now)
         for other in self.others:
             request = RequestVote(self.me, self.term, len(self.log), self.log[-1].term)
-            self.messages.append((other, request))
+            self.send(other, request)
 
     def on_request_vote(self, request, now):
         is_granted = (
@@ -137,7 +124,7 @@ class RaftResendsUnacked:
         if is_granted:
             self.voted_for = request.sender
             self.reset_timer(now)
-        self.messages.append((request.sender, VoteReply(self.me, self.term, is_granted)))
+        self.send(request.sender, VoteReply(self.me, self.term, is_granted))
 
     def on_vote_reply(self, reply, now):
         if reply.term != self.term or not reply.is_granted or self.leader:
@@ -155,7 +142,7 @@ class RaftResendsUnacked:
         previous = self.previous_index[follower]
         term, entries = self.log[previous - 1].term, tuple(self.log[previous:])
         message = AppendEntries(self.me, self.term, previous, term, entries, self.commit)
-        self.messages.append((follower, message))
+        self.send(follower, message)
 
     def on_append(self, message, now):
         if message.term < self.term:
@@ -184,7 +171,7 @@ class RaftResendsUnacked:
 
     def send_reply(self, message, *, is_success, index):
         reply = AppendReply(self.me, self.term, is_success, index)
-        self.messages.append((message.sender, reply))
+        self.send(message.sender, reply)
 
     def on_append_reply(self, reply):
         if reply.term != self.term or self.leader != self.me:

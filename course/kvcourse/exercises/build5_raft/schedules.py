@@ -19,8 +19,8 @@ from kvcourse.exercises.build4_elections.c_stable_leader import (
 from kvcourse.small_raft import SmallRaft
 
 
-def check_first_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    """Check that three servers elect a leader, then replicate and commit one put."""
+def check_first_election(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that a candidate with one of two other votes leads."""
     group = RaftHarness("abc", factory, seed=seed)
     yield group
     expect(
@@ -29,6 +29,25 @@ def check_first_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
         "it leads",
         "leadership_not_reported",
     )
+
+
+def check_follower_knows_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that followers name their leader, whether or not they voted for it."""
+    group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
+    yield group
+    group.elect("a", "b")
+    group.replicate("a")
+    for name in "bc":
+        leader = group[name].leader
+        observed = f"{name} receives a's heartbeats, and its `leader` is {leader!r}"
+        expect(leader == "a", observed, "'a'", "follower_lacks_leader")
+
+
+def check_first_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
+    """Check that three servers replicate and commit one put."""
+    group = RaftHarness("abc", factory, seed=seed)
+    yield group
+    group.elect("a", "b")
     group.put("b", "x=0")
     index = group.put("a", "x=1")
     expect(
