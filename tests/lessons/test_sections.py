@@ -6,6 +6,8 @@ import re
 import pytest
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook
 
+from kvcore import lab
+from kvcore.lessons import lessons
 from tests.support.lesson_files import each_notebook, read, tags
 from tests.support.measurements import find_problems
 from tests.support.notebook import run
@@ -72,6 +74,14 @@ def test_sections_share_only_names_from_setup(path):
     notebook = read(path)
     assert find_undefined_names(notebook) == set()
     assert find_overwritten_names(notebook) == set()
+
+
+@pytest.mark.parametrize("path", lessons(), ids=lambda path: path.stem)
+def test_setup_imports_the_lab_functions_that_the_text_calls(path):
+    notebook = read(path)
+    text = "\n".join(cell.source for cell in notebook.cells if cell.cell_type == "markdown")
+    called = set(re.findall(r"(?m)(?:`|^)(?:await )?(\w+)\(", text)) & set(lab.__all__)
+    assert called <= set().union(*map(find_bound_names, split_sections(notebook)[SETUP]))
 
 
 def make_notebook(*sources):
