@@ -6,16 +6,24 @@ need from any cell. Experiments and calls of `check` in the same cell are left o
 
 import ast
 import builtins
+import dis
 import inspect
 import linecache
-import symtable
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from itertools import takewhile
+from types import CodeType
+from typing import Any, NoReturn
 
+from kvcore.custom_code import CustomCodeError, custom_code
 from kvcore.lab.checks.traceback_text import find_functions
 
-_BUILTINS = set(vars(builtins)) - {"display", "get_ipython"}  # IPython adds these two
+_IPYTHON_IMPORTS = [
+    ("display", "from IPython.display import display"),
+    ("get_ipython", "from IPython import get_ipython"),
+]
+_EXERCISE_TOOLS = {"check", "replay", "save_class", "use"}
 _ABSENT = object()
 
 
@@ -33,20 +41,44 @@ def extract_module(cls: type) -> str:
     cell, namespace = _find_cell(cls)
     source = _select_statements(cell, cls.__name__)
     defined, used = _list_globals(source)
-    known = _list_imports([cell, *_list_cells()], namespace)
+    known = [*_list_imports([cell, *_list_cells()], namespace)]
+    known += [(name, line) for name, line in _IPYTHON_IMPORTS if name not in dict(known)]
     imports = [(name, line) for name, line in known if name in used - defined]
-    # A notebook's variable may shadow a built-in.
-    missing = used - defined - {name for name, _ in imports} - (_BUILTINS - _list_own(namespace))
-    missing.update(_find_replaced(cell, {name: namespace.get(name) for name in defined}, cls))
-    if missing:
-        raise IncompleteClassError(
-            f"{cls.__name__} needs {', '.join(sorted(missing))}, but only its own cell is saved. "
-            "Define each of them in that cell, and run it again."
-        )
+    unshadowed_builtins = set(vars(builtins)) - _list_own(namespace)
+    if missing := used - defined - set(dict(imports)) - unshadowed_builtins:
+        _reject_missing(cls, missing)
     lines = sorted({line for _, line in imports}, key=lambda line: (line.startswith("from"), line))
     if type(namespace.get("annotations")).__module__ == "__future__":
         lines.insert(0, "from __future__ import annotations")
-    return "\n\n\n".join(filter(None, ["\n".join(lines), source])) + "\n"
+    source = "\n\n\n".join(filter(None, ["\n".join(lines), source])) + "\n"
+    loaded = _run_module(source, cls)
+    changed = set(_find_changed(cell, {name: namespace.get(name) for name in defined}, loaded))
+    members = _find_changed(cell, vars(cls), vars(loaded[cls.__name__]))
+    if changed := changed | {f"{cls.__name__}.{name}" for name in members}:
+        _reject_missing(cls, changed)
+    return source
+
+
+def _reject_missing(cls: type, names: set[str]) -> NoReturn:
+    __tracebackhide__ = True
+    raise IncompleteClassError(
+        f"{cls.__name__} needs {', '.join(sorted(names))}, but only its own cell is saved. "
+        "Define each of them in that cell and nowhere else, and run it again."
+    )
+
+
+def _run_module(source: str, cls: type) -> dict[str, Any]:
+    __tracebackhide__ = True
+    variables: dict[str, Any] = {"__name__": cls.__module__}
+    try:
+        with custom_code():
+            exec(source, variables)  # noqa: S102 - the learner has run the same code
+    except CustomCodeError as error:
+        raise IncompleteClassError(
+            f"Only the cell of {cls.__name__} is saved, and alone it raises {error.__context__!r}. "
+            "Move everything that the class needs into that cell, including its base classes."
+        ) from None
+    return variables
 
 
 def _list_own(namespace: Mapping[str, object]) -> set[str]:
@@ -68,23 +100,30 @@ def _parse_cell(cell: str) -> list[ast.stmt]:
 
 def _find_cell(cls: type) -> tuple[str, Mapping[str, object]]:
     """Return the file name and the global variables of the cell that defines a class."""
+    __tracebackhide__ = True
     places = [(each.__code__.co_filename, each.__globals__) for each in find_functions(cls)]
     # A class that inherits all its methods does not record where it was defined.
     namespace = getattr(sys.modules.get(cls.__module__), "__dict__", {})
-    for cell, variables in places + [(cell, namespace) for cell in _list_cells()]:
+    for cell, variables in places or [(cell, namespace) for cell in _list_cells()]:
         if any(isinstance(n, ast.ClassDef) and n.name == cls.__name__ for n in _parse_cell(cell)):
             return cell, variables
-    raise IncompleteClassError(f"Define `class {cls.__name__}` at the top level of a cell.")
+    raise IncompleteClassError(f"Define `class {cls.__name__}` at the top level of a plain cell.")
 
 
 def _select_statements(cell: str, class_name: str) -> str:
     """Return a class and the statements that it depends on, with the comments above them."""
-    statements, needed = _parse_cell(cell), {class_name}
-    selected: list[ast.stmt] = []
-    while new := [s for s in statements if s not in selected and needed & set(_list_targets(s))]:
+    statements = _parse_cell(cell)
+    candidates = [statement for statement in statements if not _is_experiment(statement)]
+    # A helper that is called above the class, as in `fill_table()`, may prepare its state.
+    above = takewhile(lambda statement: class_name not in _list_targets(statement), candidates)
+    helpers = {each.name for each in candidates if isinstance(each, ast.FunctionDef)}
+    selected = [each for each in above if ast.unparse(each).partition("(")[0] in helpers]
+    while True:
+        needed = {class_name}.union(*(_list_globals(ast.unparse(each))[1] for each in selected))
+        new = [s for s in candidates if s not in selected and needed & set(_list_targets(s))]
+        if not new:
+            break
         selected += new
-        for statement in new:
-            needed |= _list_globals(ast.unparse(statement))[1]
     lines, start = linecache.getlines(cell), 0
     numbers: set[int] = set()
     for statement in statements:
@@ -93,6 +132,16 @@ def _select_statements(cell: str, class_name: str) -> str:
             numbers.update(range(min(start, statement.lineno - 1), end))
         start = end
     return "".join(lines[number] for number in sorted(numbers)).strip()
+
+
+def _is_experiment(statement: ast.stmt) -> bool:
+    if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+        return False
+    return any(
+        isinstance(node, ast.Await | ast.AsyncFor | ast.AsyncWith)
+        or (isinstance(node, ast.Call) and ast.unparse(node.func) in _EXERCISE_TOOLS)
+        for node in ast.walk(statement)
+    )
 
 
 def _list_targets(node: ast.AST) -> Iterator[str]:
@@ -105,11 +154,13 @@ def _list_targets(node: ast.AST) -> Iterator[str]:
         case ast.Name(ctx=ast.Store()):
             yield node.id
         case (
-            ast.Attribute(value=ast.Name(id=name), ctx=ast.Store())
-            | ast.Subscript(value=ast.Name(id=name), ctx=ast.Store())
-            | ast.Expr(value=ast.Call(func=ast.Attribute(value=ast.Name(id=name))))
+            ast.Attribute(value=owner, ctx=ast.Store())
+            | ast.Subscript(value=owner, ctx=ast.Store())
+            | ast.Expr(value=ast.Call(func=ast.Attribute(value=owner)))
         ):
-            yield name
+            while isinstance(owner, ast.Attribute | ast.Subscript):
+                owner = owner.value
+            yield ast.unparse(owner)
         case _:
             for child in ast.iter_child_nodes(node):
                 yield from _list_targets(child)
@@ -117,23 +168,27 @@ def _list_targets(node: ast.AST) -> Iterator[str]:
 
 def _list_globals(source: str) -> tuple[set[str], set[str]]:
     """Return the global names that source code defines, and those that it uses."""
-    defined, used = set(), set()
-    tables = [symtable.symtable(source, "<cell>", "exec")]
-    for table in tables:
-        tables += table.get_children()
-        for symbol in filter(symtable.Symbol.is_global, table.get_symbols()):
-            if table is tables[0] and (symbol.is_assigned() or symbol.is_imported()):
-                defined.add(symbol.get_name())
-            elif symbol.is_declared_global():
-                used.add(symbol.get_name())  # `count += 1` is only an assignment to symtable
-            if symbol.is_referenced():
-                used.add(symbol.get_name())
+    return _scan_names(compile(source, "<cell>", "exec"))
+
+
+def _scan_names(code: CodeType) -> tuple[set[str], set[str]]:
+    defined: set[str] = set()
+    used = set()
+    for instruction in dis.get_instructions(code):
+        operation, argument = instruction.opname, instruction.argval
+        if isinstance(argument, CodeType):
+            used |= _scan_names(argument)[1]
+        elif operation in ("STORE_NAME", "STORE_GLOBAL"):
+            defined.add(argument)
+        elif operation == "LOAD_GLOBAL" or (operation == "LOAD_NAME" and argument not in defined):
+            used.add(argument)
     return defined, {name for name in used if not name.startswith("__")}
 
 
 def _list_imports(cells: list[str], namespace: Mapping[str, object]) -> Iterator[tuple[str, str]]:
     """Yield (name, statement) for each executed import whose value the name still has."""
-    for node in (node for cell in cells for node in _parse_cell(cell)):
+    statements = (statement for cell in cells for statement in _parse_cell(cell))
+    for node in (node for statement in statements for node in ast.walk(statement)):
         if isinstance(node, ast.Import):
             for alias in node.names:
                 [name] = _list_targets(alias)
@@ -148,10 +203,13 @@ def _list_imports(cells: list[str], namespace: Mapping[str, object]) -> Iterator
                     yield name, f"from {node.module} import {ast.unparse(alias)}"
 
 
-def _find_replaced(cell: str, values: Mapping[str, object], cls: type) -> Iterator[str]:
-    """Yield the methods and helpers that another cell has added or redefined."""
-    members = {f"{cls.__name__}.{name}": value for name, value in vars(cls).items()}
+def _find_changed(
+    cell: str, live: Mapping[str, object], saved: Mapping[str, object]
+) -> Iterator[str]:
+    """Yield the functions and constants that another cell has added or redefined."""
     other_cells = set(_list_cells()) - {cell, "<string>"}  # the source of generated methods
-    for name, value in {**values, **members}.items():
-        if inspect.isfunction(value) and value.__code__.co_filename in other_cells:
+    for name, value in live.items():
+        is_constant = name.isupper() and isinstance(value, int | float | str | bytes)
+        is_foreign = inspect.isfunction(value) and value.__code__.co_filename in other_cells
+        if is_foreign or (is_constant and value != saved.get(name)):
             yield name

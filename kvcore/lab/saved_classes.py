@@ -9,6 +9,7 @@ from tempfile import mkdtemp
 
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import clip, print_message
+from kvcore.lab.checks.traceback_text import find_functions
 from kvcore.lab.class_source import IncompleteClassError, extract_module
 from kvcore.lessons import write_atomically
 from kvcore.server.config.load_class import LoadError, load_class
@@ -38,13 +39,18 @@ def save_class(cls: type, name: str = "my_raft.py") -> str:
         raise TypeError(f"save_class() expects a class, not {cls!r}")
     own_file = None if cls.__module__.startswith("kvcourse.") else _locate_file(name)
     file, module_file = own_file or _make_temporary_folder() / name, _find_module_file(cls)
-    if module_file == file:
-        print_message(f"{name} already defines {cls.__name__}.")
+    if module_file == file or _has_methods_in(cls, file):
+        alias = CLASS_NAMES.get(name, cls.__name__)
+        advice = f" It must also have the line `{alias} = {cls.__name__}`." * (
+            alias != cls.__name__
+        )
+        print_message(f"{name} already defines {cls.__name__}.{advice}")
         return f"{file}:{cls.__name__}"
     source = _build_source(cls, name, is_imported=module_file is not None)
-    if own_file and re.search(rf"(?m)^\s*(from|import) {re.escape(file.stem)}\b", source):
+    imports_file = re.search(rf"(?m)^\s*(from|import) {re.escape(file.stem)}\b", source)
+    if own_file and (imports_file or any(_has_methods_in(base, file) for base in cls.__mro__)):
         raise IncompleteClassError(
-            f"{cls.__name__} imports your own {name}, which saving it would replace. "
+            f"{cls.__name__} depends on your own {name}, which saving it would replace. "
             "Move the class into that file, or rename the file."
         )
     file.parent.mkdir(parents=True, exist_ok=True)
@@ -52,6 +58,8 @@ def save_class(cls: type, name: str = "my_raft.py") -> str:
     if own_file:
         previous = f" The previous version is {backup.name}." if backup else ""
         print_message(f"Saved {cls.__name__} to {name}.{previous}")
+    else:
+        print_message("Nothing was saved to your folder.")
     return f"{module_file or file}:{cls.__name__}"
 
 
@@ -95,6 +103,10 @@ def _find_module_file(cls: type) -> Path | None:
     file = getattr(module, "__file__", None)
     is_imported = cls.__module__ != "__main__" and hasattr(module, cls.__name__)
     return Path(file).resolve() if file and is_imported else None
+
+
+def _has_methods_in(cls: type, file: Path) -> bool:
+    return any(Path(each.__code__.co_filename).resolve() == file for each in find_functions(cls))
 
 
 def _build_source(cls: type, name: str, *, is_imported: bool) -> str:

@@ -3,6 +3,7 @@
 import importlib
 import linecache
 import re
+import runpy
 import sys
 from types import ModuleType
 
@@ -59,6 +60,12 @@ def test_saves_imports_helpers_and_comments_but_no_experiments(define, folder):
     "cells",
     [
         ["from math import *", STORE.format("floor(pi)")],
+        ["try:\n    import json\nfinally: pass", STORE.format("json.loads('3') or display()")],
+        ["T = []\ndef fill(): T.append(3)\nfill()\n" + STORE.format("T[0]")],
+        ["T = [[0]]\nT[0][0] = 3\n" + STORE.format("T[0][0]")],
+        ["def use(answer): return answer", STORE.format("3") + "Store = use(Store)"],
+        [STORE.format("3") + "    def put(self): self.last: Undefined = 1"],
+        ["n = 0\n" + STORE.format("n + 3") + "    def put(self): global n; n += 1"],
         ["import os.path", STORE.format("len(os.path.basename('abc'))")],
         ["ROWS = []\nfor n in range(3):\n    ROWS.append(n)\n" + STORE.format("len(ROWS)")],
         ["class Base:\n    def get(self): return 3\nclass Store(Base): pass"],
@@ -82,8 +89,10 @@ def test_saved_class_works_without_its_notebook(define, cells):
     ("cells", "missing"),
     [
         (["def majority(): pass\nN = 3", STORE.format("majority(N)")], "N, majority"),
+        (["N = 0\n" + STORE.format("N"), "N = 1"], "N"),
+        ([STORE.format("self.N"), "Store.N = 1"], "Store.N"),
         (["class Base: pass", "class Store(Base): pass"], "Base"),
-        (["def format(): pass", STORE.format("format(), display")], "display, format"),
+        (["def format(): pass", STORE.format("format()")], "format"),
         (["from math import pi", "pi = 3", STORE.format("pi")], "pi"),
         ([STORE.format("0"), "Store.put = lambda self: 1"], "Store.put"),
         ([STORE.format("helper()") + "def helper(): pass", "def helper(): return 1"], "helper"),
@@ -93,6 +102,25 @@ def test_names_what_the_file_would_lack(define, folder, cells, missing):
     with pytest.raises(IncompleteClassError, match=f"Store needs {missing}, but"):
         save_class(define(*cells), "my_store.py")
     assert list(folder.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("cell", "reason"),
+    [("class Store(Store): pass", "NameError"), (f"exec({STORE.format('4')!r})", "plain cell")],
+)
+def test_never_saves_an_earlier_draft_or_half_a_class(define, folder, cell, reason):
+    with pytest.raises(IncompleteClassError, match=reason):
+        save_class(define(STORE.format("3"), cell), "my_store.py")
+    assert list(folder.iterdir()) == []
+
+
+def test_file_that_was_run_or_loaded_is_never_replaced(define, folder):
+    (file := folder / "my_store.py").write_text(text := STORE.format("3") + "x = 1", "utf-8")
+    save_class(runpy.run_path(str(file))["Store"], file.name)
+    setup = "from kvcore.lab.saved_classes import load_saved"
+    with pytest.raises(IncompleteClassError, match="depends on your own"):
+        save_class(define(setup, "class Store(load_saved('my_store.py')): pass"), file.name)
+    assert file.read_text("utf-8") == text
 
 
 def test_backs_up_only_a_file_that_differs(define, folder):
@@ -112,7 +140,7 @@ def test_imported_module_is_used_and_never_replaced(define, folder, module):
     (folder / f"{module}.py").write_text(STORE.format("3"), encoding="utf-8")
     save_class(define(f"from {module} import Store"), "my_store.py")
     assert load_saved("my_store.py")().get() == 3
-    with pytest.raises(IncompleteClassError, match="imports your own"):
+    with pytest.raises(IncompleteClassError, match="depends on your own"):
         save_class(define(f"import {module}", f"class Store({module}.Store): pass"), f"{module}.py")
     assert (folder / f"{module}.py").read_text(encoding="utf-8") == STORE.format("3")
 
