@@ -56,11 +56,12 @@ is never compacted, and the membership never changes.
 `KvcoreRaft` in `kvcore_raft.py` adapts kvcore's own Raft to this interface.
 """
 
+import inspect
 import reprlib
 from collections.abc import Callable, Iterable
 from math import ceil, isfinite
 from random import Random
-from typing import NamedTuple, NoReturn, Protocol, TypeAlias, cast
+from typing import Any, NamedTuple, NoReturn, Protocol, TypeAlias, cast
 
 from msgspec.structs import replace
 
@@ -155,6 +156,13 @@ _MIN_TIMER_NS = 100_000  # a shorter timer suggests that the code counts in mill
 _MAX_OUTPUTS = 1000  # per event-loop iteration
 _MESSAGES = (RequestVote, VoteReply, AppendEntries, AppendReply)
 _ENTRIES = "a list or tuple of entries, each from the log or from new_entry(index, term, command)"
+_METHODS = {
+    "step": ("message", "now"),
+    "on_timer": ("now",),
+    "deadline": (),
+    "propose": ("command",),
+    "ready": (),
+}
 _INT_FIELDS = (
     "term",
     "index",
@@ -169,7 +177,11 @@ MakeConsensus: TypeAlias = Callable[[Start], Consensus]
 
 
 def new_entry(index: int, term: int, command: bytes) -> Entry:
-    """Create a log entry for a proposed command."""
+    """Create a log entry for a proposed command. Raises TypeError for a misplaced argument."""
+    arguments = from_numpy((index, term, command or b""))
+    if not all(map(isinstance, arguments, (int, int, (bytes, bytearray, memoryview)))):
+        types = ", ".join(type(value).__name__ for value in (index, term, command))
+        raise TypeError(f"new_entry(index, term, command) expects int, int, bytes, not {types}")
     return Entry(index, term, EntryKind.COMMAND if command else EntryKind.NOOP, command)
 
 
@@ -196,6 +208,18 @@ def _check_fields(message: Message) -> None:
             _check_entries(owner, getattr(message, name))
         elif name in _INT_FIELDS:
             _check_int(owner, name, getattr(message, name))
+
+
+def _check_methods(consensus: object) -> None:
+    for name, parameters in _METHODS.items():
+        method: Any = getattr(consensus, name, None)
+        try:
+            inspect.signature(method, follow_wrapped=False).bind(*parameters)
+        except TypeError:
+            state = "is missing" if method is None else f"is set to {method!r}"
+            found = "has other parameters" if callable(method) else state
+            expected = f"{name}({', '.join(['self', *parameters])})"
+            raise CustomCodeError(f"`{name}` {found}; expected the method {expected}") from None
 
 
 def _check_output(output: Output, leader: object) -> None:
@@ -254,6 +278,7 @@ class CustomRaft(Raft):
             if not isinstance(getattr(self._consensus, "leader", None), str):
                 text = 'after __init__, `leader` must be a name, or ""'
                 raise CustomCodeError(f"{text}; a subclass must call super().__init__(start)")
+            _check_methods(self._consensus)
 
     @property
     def consensus(self) -> Consensus | None:

@@ -149,6 +149,19 @@ def test_accepts_lists_of_entries_and_copies_them(adapter):
     assert ready.entries == ready.send_after_persist[0][1].entries == (entry,)
 
 
+@pytest.mark.parametrize("arguments", [(2, b"x", 1), (b"x", 2, 1), (2, 1, "x")])
+def test_new_entry_rejects_misplaced_arguments(arguments):
+    with pytest.raises(TypeError, match="expects int, int, bytes"):
+        new_entry(*arguments)
+
+
+@pytest.mark.parametrize("member", [None, 5, lambda self: None])
+def test_names_the_expected_method(member):
+    make = type("Wrong", (Scripted,), {"on_timer": member})
+    with pytest.raises(CustomCodeError, match=r"expected the method on_timer\(self, now\)"):
+        CustomRaft(make, bootstrap_state("n1", Members(SERVERS)), Random(1), now=0)
+
+
 def test_none_means_no_vote_and_no_leader(adapter):
     raft, scripted = adapter
     scripted.leader, scripted.outputs = None, [Output(HardState(2, None))]
