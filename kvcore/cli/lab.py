@@ -128,6 +128,10 @@ def _start_jupyterlab(folder: Path, notebook: str, options: list[str]) -> None:
     if hasattr(os, "geteuid") and os.geteuid() == 0:
         command.append("--allow-root")
         typer.echo("Warning: you are root, so every notebook runs as root. A normal user is safer.")
+    if os.name == "posix" and not sys.stdout.isatty():
+        # Jupyter would then open login shells, which reset PATH and so lose `kvcore`.
+        shell = os.environ.get("SHELL") or "sh"
+        command.append(f"--ServerApp.terminado_settings=shell_command={shell}")
     os.chdir(folder)
     replace_process([*command, *options], _build_environment())
 
