@@ -226,7 +226,7 @@ class RaftHarness:
         if not self.servers[name].is_up:
             self.record(f"{name} does not receive {command}: it is down")
             return 0
-        echo(f"{name} receives from a client: {command}")
+        echo(f"{name} receives from the client: {command}")
         try:
             return self.propose(name, command.encode())
         except NotLeader:

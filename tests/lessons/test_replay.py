@@ -109,7 +109,7 @@ def test_replays_only_the_shrunk_walk(capsys):
     verdict = fail_check(capsys, "b5a", raft).verdict
     replay("b5a", raft)
     lines = capsys.readouterr().out.splitlines()
-    events = [line[2:] for line in lines[2:-2] if "from a client" not in line]
+    events = [line[2:] for line in lines[2:-2] if "the client" not in line]
     assert events == list(verdict.trace[: verdict.trace.index("")])
     assert lines[-2] == f"✗ observed  {verdict.observed}"
     replay("b5a", *load("b5a", "pass"))
@@ -141,9 +141,9 @@ def test_no_timer_limits_a_replay(capsys, key):
 
 def test_explains_a_call_that_has_nothing_to_replay(capsys):
     replay("b3a", ...)
-    assert 'run check("b3a", Replication)' in capsys.readouterr().out
+    assert "Run the check of b3a first" in capsys.readouterr().out
     with pytest.raises(TypeError, match=r'replay\("b3a", Replication\)'):
-        replay("b3a")
+        replay("b3a", 1, 2)
 
 
 @pytest.mark.parametrize("line", ["self.rng.choice([])", "self.campaign(now)"])
@@ -172,10 +172,11 @@ class TestInKernel:
         yield kernel
         kernel.stop()
 
-    def test_pasted_call_works_and_debug_opens_in_the_method(self, kernel):
+    @pytest.mark.parametrize("answer", ["Draft", "type('Unnamed', (Draft,), {})"])
+    def test_pasted_call_works_and_debug_opens_in_the_method(self, kernel, answer):
         source = edit_solution("b5a", "self.rng.choice([])", "send_entries")
         kernel.run(source.replace("MyRaft", "Draft") + "\nreplay = 'a variable'")
-        verdict = kernel.run('check("b5a", Draft)').result
+        verdict = kernel.run(f'check("b5a", {answer})').result
         reply = kernel.run(verdict.partition("  debug ")[2].partition(" runs ")[0].strip())
         assert reply.error == "IndexError"
         assert "raft_harness" not in reply.traceback

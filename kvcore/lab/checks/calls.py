@@ -1,5 +1,7 @@
 """Format calls that work when a learner pastes them into the running notebook."""
 
+import operator
+
 from kvcore.cluster.notebook import running_ipython
 
 
@@ -18,6 +20,12 @@ def find_variable(value: object, default: str) -> str:
     variables: dict[str, object] = shell.user_ns if shell else {}
     names = [name for name, other in variables.items() if other is value and name[0] != "_"]
     return default if default in names or not names else names[0]
+
+
+def are_variables(names: tuple[str, ...], values: tuple[object, ...]) -> bool:
+    """Return whether the names refer to these values in the notebook, or there is no notebook."""
+    shell = running_ipython()
+    return shell is None or all(map(operator.is_, map(shell.user_ns.get, names), values))
 
 
 def _is_lab_function(value: object) -> bool:

@@ -54,6 +54,7 @@ def replay_case(case: CheckCase, learner: object) -> BaseException | None:
         return _find_own_error(error) or error
     else:
         print_message("✓ This case passes now. Run the check again.")
+        print_message("  If you fixed nothing, look for shared state, such as a class attribute.")
     return None
 
 

@@ -233,7 +233,7 @@ def _build_result(task: Exercise, answers: tuple[object, ...], verdict: Verdict)
         return CheckResult(task.id, verdict, "", "", names)
     if verdict.status is VerdictStatus.NOT_YET and not verdict.case and _has_code(answers):
         verdict = replace(verdict, case=_build_seed_case(task, verdict.seed))
-    return CheckResult(task.id, verdict, *task.hint(verdict.hint), names)
+    return CheckResult(task.id, verdict, *task.hint(verdict.hint), names, answers=answers)
 
 
 def _has_code(answers: Iterable[object]) -> bool:
@@ -343,6 +343,7 @@ def replay(exercise_id: str, *answers: object) -> None:
 
     Use it with `print`, `%debug` or a debugger. You may edit your answer first. There is no time
     limit, so interrupt the kernel to stop an infinite loop. Your progress is not affected.
+    Without `answers`, it runs those of that `check`.
 
     Raises:
         LookupError: The exercise does not exist.
@@ -354,16 +355,17 @@ def replay(exercise_id: str, *answers: object) -> None:
     """
     __tracebackhide__ = True
     task, result = get(exercise_id), _last_results.get(exercise_id)
-    if len(answers) != len(task.names):
+    if answers and len(answers) != len(task.names):
         call = format_call("replay", task.id, *task.names)
         raise TypeError(f"exercise {task.id} is replayed with {call}")
     if result is None or result.verdict.case is None:
-        call = format_call("check", task.id, *map(find_variable, answers, task.names))
-        print_message(f"There is no failing case to replay. To look for one, run {call}")
+        print_message(f"There is no failing case to replay. Run the check of {task.id} first.")
         return
+    if not answers:
+        print_message("This uses the code that you last checked, without any later edits.")
     if result.verdict.hint == "loop":
         print_message("If this never ends, interrupt the kernel to see where your code is.")
-    error = replay_case(result.verdict.case, task.learner(from_numpy(answers)))
+    error = replay_case(result.verdict.case, task.learner(from_numpy(answers or result.answers)))
     if running_ipython() is not None:
         silence_unawaited()
     if error is not None:

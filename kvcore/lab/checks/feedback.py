@@ -14,7 +14,7 @@ A check function returns `passed(…)`, or raises `Rejected` at the first mistak
 from collections.abc import Callable, Iterable
 from enum import Enum
 
-from kvcore.lab.checks.calls import format_call
+from kvcore.lab.checks.calls import are_variables, format_call
 from kvcore.lab.checks.cases import CheckCase, find_case
 from kvcore.lab.panels import render_fields, show_panel
 from kvcore.structs import FrozenStruct
@@ -130,12 +130,15 @@ class CheckResult:
         hint_id: str,
         hint_text: str,
         names: tuple[str, ...] = (),
+        *,
+        answers: tuple[object, ...] = (),
     ) -> None:
         self.id = exercise_id
         self.verdict = verdict
         self.hint_id = hint_id
         self.hint_text = hint_text
         self.names = names  # the answers' names in the notebook
+        self.answers = answers
 
     def __bool__(self) -> bool:
         return self.verdict.status is VerdictStatus.PASS
@@ -189,7 +192,8 @@ def _list_fields(result: CheckResult) -> list[tuple[str, str]]:
 def _describe_rerun(result: CheckResult) -> str:
     case, seed = result.verdict.case, result.verdict.seed
     if case is not None:
-        return f"{format_call('replay', result.id, *result.names)} runs {case.title}"
+        names = result.names if are_variables(result.names, result.answers) else ()
+        return f"{format_call('replay', result.id, *names)} runs {case.title}"
     call = format_call("check", result.id, *result.names, f"seed={seed}")
     return "" if seed is None else f"{seed}: {call} runs this case alone"
 
