@@ -584,3 +584,17 @@ class RaftFollowerLacksLeader(_Base):
         super().on_append(message, now)
         if self.leader != self.me:
             self.leader = ""
+
+
+@wrong_answer(hint="rejection_index_too_high")
+class RaftRejectsWithLastIndex(_Base):
+    def send_reply(self, message, *, is_success, index):
+        index = index if is_success else len(self.log)
+        super().send_reply(message, is_success=is_success, index=index)
+
+
+@wrong_answer(hint="timer_not_reset")
+class RaftStartsTimerAtZero(_Base):
+    def __init__(self, start):
+        super().__init__(start)
+        self.reset_timer(0)

@@ -168,12 +168,17 @@ def check_denial_keeps_timer(factory: Callable[..., Any], seed: int) -> Iterator
 
 def make_group_near_timeout(factory: Callable[..., Any], seed: int) -> RaftHarness:
     """Return a group in which b's election timer expires in one millisecond."""
-    probe, group = RaftHarness("abc", factory, seed=seed), RaftHarness("abc", factory, seed=seed)
+    probe = RaftHarness("abc", factory, seed=seed)
+    probe.record("this group only measures b's election timeout")
     probe.time_out("b")
+    group = RaftHarness("abc", factory, seed=seed)
     has_campaigned = probe["b"].term > group["b"].term
     expect(has_campaigned, "b's timer fires, and its term stays the same", "b campaigns", "")
     while (group["b"].deadline() or 0) < probe.now:
         group.fire_timer("b")
+    observed = "b's election timer has already expired when b starts"
+    is_early = probe.elapsed == 0 and group["b"].term == probe["b"].term
+    expect(not is_early, observed, "a deadline after start.now", "timer_not_reset")
     group.now = max(group.now, probe.now - MILLISECOND_NS)
     group.record("b's election timer is about to expire")
     return group

@@ -155,6 +155,7 @@ def check_conflict_truncation(factory: Callable[..., Any], seed: int) -> Iterato
     group.elect("a", "c")
     group.put("a", "x=1")
     group.drop()  # a must backtrack to find the conflict
+    _check_rejection_index(group)
     for _ in range(3):
         group.replicate("a")
     leads = group.is_leader("b")
@@ -171,6 +172,18 @@ def check_conflict_truncation(factory: Callable[..., Any], seed: int) -> Iterato
         "only x=1",
         "keeps_conflicting_entries",
     )
+
+
+def _check_rejection_index(group: RaftHarness) -> None:
+    """Check that b's rejection lets a backtrack; otherwise a would fail later, for no clear reason."""
+    last, term = group.state("a").log.last_index, group["a"].term
+    for _ in range(2):  # A follower may truncate first, and report it only the next time.
+        group.inject("b", AppendEntries("a", term, last, term, (), 1))
+    replies = [msg for msg in group.pending("b", "a") if isinstance(msg, AppendReply)]
+    index = replies[-1].index if _was_rejected(group) else 0
+    observed = f"b's entry {last} conflicts with a's, and b rejects with index={index}"
+    expect(index < last, observed, f"at most {last - 1}", "rejection_index_too_high")
+    group.drop()
 
 
 def check_old_term_replies(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -211,7 +224,7 @@ def check_match_index_reset(factory: Callable[..., Any], seed: int) -> Iterator[
     group.drop()
     term = group.state("a").hard.term
     group.inject("a", AppendReply("d", term, is_success=True, index=index))
-    observed = f"a leads again, a and d of 5 servers have entry {index}, and it is committed"
+    observed = f"a leads again, only d of 4 followers acknowledges entry {index}, and a commits it"
     expect(
         index not in group.committed,
         observed,
