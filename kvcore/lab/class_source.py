@@ -63,7 +63,7 @@ def _reject_missing(cls: type, names: set[str]) -> NoReturn:
     __tracebackhide__ = True
     raise IncompleteClassError(
         f"{cls.__name__} needs {', '.join(sorted(names))}, but only its own cell is saved. "
-        "Define each of them in that cell and nowhere else, and run it again."
+        "Define each name in that cell and nowhere else, or stop using it. Then run the cell again."
     )
 
 
@@ -89,7 +89,8 @@ def _list_own(namespace: Mapping[str, object]) -> set[str]:
 def _list_cells() -> list[str]:
     """Return the file names of all code in memory, such as executed cells, newest first."""
     entries = reversed(list(linecache.cache.items()))
-    return [name for name, entry in entries if len(entry) > 1 and entry[1] is None]
+    names = [name for name, entry in entries if len(entry) > 1 and entry[1] is None]
+    return [name for name in names if not name.startswith("<kvcourse.")]  # reference solutions
 
 
 def _parse_cell(cell: str) -> list[ast.stmt]:

@@ -123,6 +123,15 @@ def test_file_that_was_run_or_loaded_is_never_replaced(define, folder):
     assert file.read_text("utf-8") == text
 
 
+def test_class_without_methods_is_not_confused_with_the_reference(define):
+    store = define("class Base:\n    def get(self): return 3\nclass Store(Base): pass")
+    for name in [name for name in linecache.cache if name.startswith("<kvcourse.")]:
+        del linecache.cache[name]
+    right_answers("b1b")  # now the newest code that defines a `Store`
+    save_class(store, "my_store.py")
+    assert load_saved("my_store.py")().get() == 3
+
+
 def test_backs_up_only_a_file_that_differs(define, folder):
     (folder / "my_store.py").write_bytes(b"# edited")
     for _ in range(2):
