@@ -178,8 +178,9 @@ MakeConsensus: TypeAlias = Callable[[Start], Consensus]
 
 def new_entry(index: int, term: int, command: bytes) -> Entry:
     """Create a log entry for a proposed command. Raises TypeError for a misplaced argument."""
-    arguments = from_numpy((index, term, command or b""))
-    if not all(map(isinstance, arguments, (int, int, (bytes, bytearray, memoryview)))):
+    are_numbers = all(isinstance(from_numpy(number), int) for number in (index, term))
+    data: object = command or b""
+    if not are_numbers or not isinstance(data, bytes | bytearray | memoryview):
         types = ", ".join(type(value).__name__ for value in (index, term, command))
         raise TypeError(f"new_entry(index, term, command) expects int, int, bytes, not {types}")
     return Entry(index, term, EntryKind.COMMAND if command else EntryKind.NOOP, command)
