@@ -598,3 +598,10 @@ class RaftStartsTimerAtZero(_Base):
     def __init__(self, start):
         super().__init__(start)
         self.reset_timer(0)
+
+
+@wrong_answer(hint="sends_wrong_term")
+class RaftSendsOwnTermAsPreviousTerm(_Base):
+    def send_entries(self, follower):
+        previous, term = self.previous_index[follower], self.term
+        self.send(follower, AppendEntries(self.me, term, previous, term, self.log[previous:], 1))

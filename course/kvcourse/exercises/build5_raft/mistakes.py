@@ -75,6 +75,7 @@ HINTS = ELECTION_HINTS | {
     "follower_lacks_leader": "A server passes its clients' requests to the leader, so it must know which server that is. Which message tells a follower what to store in self.leader?",
     "elects_two_leaders": "Two servers lead in one term. Can a server vote twice in a term, or a candidate count a vote that it should not?",
     "leadership_not_reported": "The candidate has a majority, but kvcore sees no leader. What is self.leader, and when is propose allowed?",
+    "sends_wrong_term": "In Build 3, every term was 1. Now they differ: where does send_entries get `term` and `previous_term`?",
     "never_replicates": "This server still lacks the entry after several heartbeats. Milestone 2 begins here: what does the leader send, and what does a follower do with it?",
     "never_commits": "Every server has the entry, but it is not committed. Where do you count the replies?",
     "follower_never_commits": "The leader has committed an entry, and this server has it, too. How does it learn that it is committed?",

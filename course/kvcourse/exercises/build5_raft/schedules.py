@@ -20,7 +20,7 @@ from kvcourse.small_raft import SmallRaft
 
 
 def check_first_election(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    """Check that a candidate with one of two other votes leads."""
+    """Check that a candidate with one of two other votes leads, and sends the right terms."""
     group = RaftHarness("abc", factory, seed=seed)
     yield group
     expect(
@@ -29,6 +29,19 @@ def check_first_election(factory: Callable[..., Any], seed: int) -> Iterator[Raf
         "it leads",
         "leadership_not_reported",
     )
+    group.time_out("a")
+    for message in group.pending("a", "b"):  # none until the learner writes replication
+        if (
+            isinstance(message, AppendEntries)
+            and 0 < message.previous_index <= group["a"].last_index
+        ):
+            terms = group["a"].term, group.state("a").log.term(message.previous_index)
+            expect(
+                (message.term, message.previous_term) == terms,
+                f"a sends term={message.term} and previous_term={message.previous_term}",
+                f"a's term, {terms[0]}, and the term of entry {message.previous_index}, {terms[1]}",
+                "sends_wrong_term",
+            )
 
 
 def check_follower_knows_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
