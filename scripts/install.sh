@@ -104,9 +104,10 @@ is_empty() { [ -z "$(ls -A "$venv" 2>/dev/null)" ]; }
 # Only an environment that this script created, and that holds none of the user's files, is deleted.
 is_replaceable() {
   is_empty || [ -n "$(read_stamp location)" ] || return 1
-  for entry in "$venv"/*; do
+  for entry in "$venv"/* "$venv"/.*; do
     case ${entry##*/} in
       bin | etc | include | lib | lib64 | man | share | pyvenv.cfg | CACHEDIR.TAG | "*") ;;
+      . | .. | .kvcore-* | .gitignore | .lock | .DS_Store | ".*") ;; # from this script, venv, uv and Finder
       *) return 1 ;;
     esac
   done
@@ -179,7 +180,7 @@ elif is_replaceable; then
   mv "$venv" "$backup"
   create_venv
 else
-  fail "Cannot use $venv: $problem, and it holds files that make did not create." \
+  fail "Cannot use $venv: $problem, and it holds files that make did not create (\`ls -A\` also lists hidden ones)." \
     "Move it away, or use another folder: make VENV=DIR ..."
 fi
 

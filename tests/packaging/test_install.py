@@ -194,12 +194,21 @@ def test_failed_change_of_python_keeps_the_course(checkout, fault):
     assert "3.12 lab work" in make(checkout, "lab", OFFLINE="yes")
 
 
-def test_never_replaces_an_environment_that_holds_the_users_files(checkout):
+def test_hidden_files_of_tools_do_not_prevent_a_replacement(checkout):
+    make(checkout, "test")
+    for name in (".gitignore", ".lock", ".DS_Store"):
+        (checkout / ".venv" / name).touch()
+    (checkout / ".venv/bin/python").unlink()
+    assert "-m venv .venv" in make(checkout, "lab")
+
+
+@pytest.mark.parametrize("name", ["notes", ".env", "..notes"])
+def test_never_replaces_an_environment_that_holds_the_users_files(checkout, name):
     make(checkout, "lab")
-    (checkout / ".venv/notes").touch()
+    (checkout / ".venv" / name).touch()
     add_python(checkout, "other", 13)
     make_and_fail(checkout, "lab", "PYTHON=other")
-    assert (checkout / ".venv/notes").exists()
+    assert (checkout / ".venv" / name).exists()
 
 
 def test_exported_python_applies_only_to_the_first_installation(checkout):
