@@ -6,7 +6,6 @@
 #   docker compose -f docker/compose.yaml down              -v deletes the data and your work, too
 #
 # Ports are published on loopback only. Override them with N1_PORT, N2_PORT, N3_PORT and LAB_PORT.
-# Set KVCORE_BACKEND=nats to run the lessons' client-only experiments on these three servers.
 # docker/README.md explains how to build without an image registry.
 
 name: kvcore
@@ -73,7 +72,7 @@ services:
       clients: {}
       peers: {aliases: [peer-n3]}
 
-  # NATS_URL names the three servers: Cluster.nats(os.environ["NATS_URL"]) in a cell.
+  # /secret/clients/url has the three servers' URLs. docker/README.md shows a cell that uses them.
   lab:
     <<: *safe
     image: kvcore-lab:compose
@@ -85,9 +84,8 @@ services:
     restart: unless-stopped
     init: true # reaps the orphans of a killed kernel
     environment:
-      KVCORE_BACKEND: ${KVCORE_BACKEND:-sim}
       JUPYTER_PORT: ${LAB_PORT:-8888} # same as the host port, so the logged URL works
-    command: [sh, -c, "NATS_URL=$$(cat /secret/clients/url) exec kvcore lab --ip=0.0.0.0"]
+    command: [kvcore, lab, --ip=0.0.0.0]
     depends_on: *after-secret
     ports: ["127.0.0.1:${LAB_PORT:-8888}:${LAB_PORT:-8888}"]
     volumes: ["work:/home/kvcore", "clients-secret:/secret/clients:ro"]

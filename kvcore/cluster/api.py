@@ -3,9 +3,9 @@
     cluster = Cluster.open(servers=1, seed=1)
     client = await cluster.connect()            # nats-py's own client
 
-`open` reads the backend from KVCORE_BACKEND: `sim` (the default), `processes`, `docker`,
-`nats-processes` (local nats-server processes) or `nats` (the servers at NATS_URL, falling back to
-`nats-processes` if it is unset). The same client code runs on all of them.
+`open` reads the backend from KVCORE_BACKEND: `sim` (the default), `processes`, `docker`, or
+`nats` (also called `nats-processes`) for local nats-server processes. It always starts its own
+servers; only `Cluster.nats(url)` uses existing ones. The same client code runs on all of them.
 
 Async methods inject faults: `crash`, `restart`, `pause`, `resume` and `power_cut` for servers,
 `disconnect` for clients, and `partition`, `cut` and `heal` for the network. `leader` and `replicas`
@@ -48,7 +48,7 @@ class Cluster(BaseCluster):
     def open(
         servers: int = 1, seed: int = 1, *, stall_seconds: float | None = None, **unsupported: Never
     ) -> BaseCluster:
-        """Open a cluster on the backend selected by KVCORE_BACKEND, by default the simulator.
+        """Start a cluster on the backend selected by KVCORE_BACKEND, by default the simulator.
 
         `seed` and `stall_seconds` apply only to the simulator. For its other options, such as
         `sync` or `election_timeout`, use `Cluster.sim`.
@@ -73,11 +73,8 @@ class Cluster(BaseCluster):
             return Cluster.processes(servers)
         if backend == "docker":
             return Cluster.docker(servers)
-        url = os.environ.get("NATS_URL", "")
-        if backend == "nats-processes" or (backend == "nats" and not url):
+        if backend in ("nats", "nats-processes"):
             return Cluster.nats_processes(servers)
-        if backend == "nats":
-            return Cluster.nats(url)
         choices = "sim, processes, docker, nats-processes and nats"
         raise ValueError(f"KVCORE_BACKEND is {backend!r}; expected {choices}")
 

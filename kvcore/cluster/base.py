@@ -104,7 +104,7 @@ class BaseCluster(ABC):
     """
 
     # A method is documented only here: a docstring in a subclass would hide this one from `?`.
-    backend: str  # as in KVCORE_BACKEND
+    backend: str  # named after its factory method in `Cluster`
 
     def __init__(self) -> None:
         self._clients: list[Client] = []

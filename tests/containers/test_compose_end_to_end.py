@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import urllib.request
+from functools import partial
 from pathlib import Path
 from urllib.error import HTTPError
 
@@ -23,18 +24,15 @@ from tests.support.wait import HANG_S
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("containers")]
 
 LAB_BASE = "kvcore-lab-base:local"
-CELL = """
-import asyncio, os
-import jupyterlab
-from kvcore.lab import Cluster
-async def main():
-    cluster = Cluster.nats(open("/secret/clients/url").read().strip())
-    client = await cluster.connect()
-    kv = await client.jetstream().create_key_value(bucket="lab", replicas=3)
-    print(await kv.put("k", b"1"), os.getuid(), len(os.listdir("kvcore-course")) > 10)
-    await client.close()
-asyncio.run(main())
+GUIDE = (ROOT / "docker/README.md").read_text("utf-8")
+RUN_TWICE = """
+import sys, nbclient
+from nbformat.v4 import new_code_cell, new_notebook
+notebook = new_notebook(cells=[new_code_cell(sys.argv[1]) for _ in range(2)])
+for cell in nbclient.execute(notebook).cells:
+    print(cell.outputs[-1].data["text/plain"])
 """
+INSPECT_LAB = "import os; print(os.getuid(), len(os.listdir('kvcore-course')) > 10)"
 
 
 @pytest.fixture
@@ -79,12 +77,13 @@ def test_jupyterlab_requires_token_reaches_servers_and_runs_part_one(
         assert status(f"{contents}?token=wrong") == 403
         assert status(f"{contents}?token={address[1]}") == 200
         assert status(address[0]) == 200
-        assert project.do("exec", "-T", "lab", "python3", "-c", CELL).split() == [
-            *("1", "10001", "True")
-        ]
+        in_lab = partial(project.do, "exec", "-T", "lab")
+        assert in_lab("python3", "-c", INSPECT_LAB).split() == ["10001", "True"]
+        cell = re.search(r"```python\n([^`]*Cluster\.nats[^`]*)```", GUIDE)[1]
+        assert in_lab("python3", "-c", RUN_TWICE, cell).split() == ["1", "2"]
         assert "kvcore" in project.do("exec", "-T", "n1", "kvcore", "serve", "--version")
-        validate = re.search(r"exec lab sh -c '(.*)'", (ROOT / "docker/README.md").read_text())
-        summary = project.do("exec", "-T", "lab", "sh", "-c", validate[1]).splitlines()[-1]
+        validate = re.search(r"exec lab sh -c '(.*)'", GUIDE)
+        summary = in_lab("sh", "-c", validate[1]).splitlines()[-1]
         assert re.search(r"= \d+ passed(, \d+ warnings?)? in", summary)
 
 

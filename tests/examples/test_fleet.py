@@ -11,8 +11,10 @@ from urllib.error import HTTPError
 import nats
 import pytest
 
+from kvcore.cli.kv import run_kv
 from tests.support.fleet_example import CONFIG, HOME, RELEASE, FleetExample
 from tests.support.require import require
+from tests.support.servers import running
 from tests.support.wait import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.nats]
@@ -129,3 +131,11 @@ def test_service_starts_from_cached_config_without_server(kept, version, tmp_pat
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=offline_env) as service:
         assert service.stdout.readline() == f"a1 runs v{version}\n"
         service.kill()
+
+
+def test_uses_existing_servers_on_request_and_hides_their_password(tmp_path, monkeypatch):
+    with running("kvcore", "--user", "ann", "--pass", "Secret1") as server:
+        monkeypatch.setenv("NATS_URL", f"nats://ann:Secret1@127.0.0.1:{server.port}")
+        with closing(FleetExample("processes", tmp_path / "log", "--existing")) as example:
+            assert run_kv(["kv", "get", "fleet", "release"]) == 0
+            assert "Secret" not in example.log.read_text()

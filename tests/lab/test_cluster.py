@@ -299,13 +299,11 @@ def test_other_shell_syntax_is_rejected(command):
 
 
 @pytest.mark.slow
-def test_external_nats_supports_clients_and_shell_but_not_crash(monkeypatch, capsys):
+def test_external_nats_supports_clients_and_shell_but_not_crash(capsys):
     async def main():
         servers = Cluster.processes(1, auxiliary=True)
-        monkeypatch.setenv("KVCORE_BACKEND", "nats")
-        monkeypatch.setenv("NATS_URL", servers.urls[0])
         try:
-            cluster = Cluster.open()
+            cluster = Cluster.nats(servers.urls[0])
             assert cluster.supported_methods == ("step_down", "disconnect", "shell")
             assert await put_and_get(cluster) == b"value"
             assert repr(cluster) == "Cluster nats · nats://…@127.0.0.1:<port>"

@@ -195,17 +195,15 @@ def test_a_paused_server_has_stopped_when_pause_returns():
     asyncio.run(run_and_close(main))
 
 
-def test_nats_backend_starts_local_servers_unless_url_is_set(monkeypatch):
+def test_nats_backend_starts_local_servers_even_if_url_is_set(monkeypatch):
     require("go")
     monkeypatch.setenv("KVCORE_BACKEND", "nats")
-    monkeypatch.delenv("NATS_URL", raising=False)
+    monkeypatch.setenv("NATS_URL", "nats://127.0.0.1:1")
 
     async def main():
         cluster = Cluster.open(servers=1)
         beside = Cluster.auxiliary(1)
         assert (cluster.backend, beside.backend) == ("nats-processes", "nats-processes")
-        monkeypatch.setenv("NATS_URL", cluster.urls[0])
-        assert Cluster.open(servers=1).backend == "nats"
         beside.close()
         monkeypatch.setenv("KVCORE_BACKEND", "sim")
         beside = Cluster.auxiliary(1)

@@ -19,7 +19,6 @@ from tests.support.measurements import read_measurements
 from tests.support.notebook import run, text
 from tests.support.require import require
 from tests.support.sections import split_sections
-from tests.support.servers import running
 
 
 def uses_backend(cell):
@@ -58,14 +57,14 @@ def mask(output):
     return re.sub(r"\n+", "\n", output).strip()
 
 
-def run_on_nats(notebook, **environment):
+def run_on_nats(notebook):
     """Run the sections that call `Cluster.open`, which are all that the backend affects."""
     setup, *sections = split_sections(notebook).values()
     is_in_setup = any(map(uses_backend, setup))
     kept = [cells for cells in sections if is_in_setup or any(map(uses_backend, cells))]
     patch = nbformat.v4.new_code_cell(_ORDER_WATCH_MARKER)
     notebook.cells = [patch, *setup, *chain.from_iterable(kept)]
-    notebook = run(notebook, KVCORE_BACKEND="nats", **environment)
+    notebook = run(notebook, KVCORE_BACKEND="nats")
     assert [(c.id, out) for c in notebook.cells for out in c.outputs if "ename" in out] == []
     assert not notebook.cells.pop(0).outputs
     return notebook
@@ -78,21 +77,13 @@ def run_on_nats(notebook, **environment):
 )
 def test_lesson_gives_the_same_outputs_on_nats_servers(lesson, monkeypatch):
     require("go")
-    monkeypatch.delenv("NATS_URL", raising=False)
+    monkeypatch.setenv("NATS_URL", "nats://127.0.0.1:1")  # a lesson that used it would fail
     after = run_on_nats(read(find_lesson(lesson)))
     assert_outputs_match(lesson, after)
     if lesson == "03":  # the number of lost updates varies, but every put is stored
         race = dict(read_measurements(after))["03.put"]
         assert race["puts stored"] == "400"
         assert 50 <= int(race["counter"]) < 400
-
-
-@pytest.mark.nats
-def test_lessons_run_one_after_another_on_an_external_server(tmp_path):
-    require("go")
-    with running("nats-server", store=tmp_path / "store") as server:
-        for lesson in LESSONS:
-            run_on_nats(read(find_lesson(lesson)), NATS_URL=server.url)
 
 
 @pytest.mark.nats

@@ -19,15 +19,18 @@ RELEASE = {"stable": CONFIG, "next": None, "share": 0, "by": "somebody"}
 class FleetExample:
     """The example's process, which runs until `close` is called."""
 
-    def __init__(self, backend, log):
+    def __init__(self, backend, log, *flags):
         self.log = log
         env = os.environ | {"KVCORE_BACKEND": backend}
         with log.open("w") as out:
-            command = [sys.executable, str(HOME / "fleet.py"), "--port=0"]
+            command = [sys.executable, str(HOME / "fleet.py"), "--port=0", *flags]
             self.process = subprocess.Popen(command, env=env, stdout=out, stderr=out)
         self.url = eventually(self._page)
-        self.servers = re.search("NATS_URL=(.*)", log.read_text())[1].split(",")
         eventually(lambda: self.versions().keys() == NAMES)
+
+    @property
+    def servers(self):
+        return re.search("NATS_URL=(.*)", self.log.read_text())[1].split(",")
 
     def _page(self):
         assert self.process.poll() is None, self.log.read_text()

@@ -1,7 +1,8 @@
 """Run three servers, nine services, and a live rollout dashboard.
 
     make fleet                        # on kvcore servers
-    KVCORE_BACKEND=nats make fleet    # on nats-server; set NATS_URL to use an existing cluster
+    KVCORE_BACKEND=nats make fleet    # on nats-server
+    make fleet FLEET_ARGS=--existing  # on the servers at NATS_URL, where the bucket `fleet` remains
 
 Each service is a separate process (`service.py`) that polls one key of one bucket. The services
 and the operator communicate only through the cluster.
@@ -252,16 +253,17 @@ class State(LocalHandler):
         self.fleet.start_action(button)
 
 
-async def main(port: int) -> None:
+async def main(port: int, existing_url: str) -> None:
     """Run the cluster, services and dashboard until Ctrl-C."""
-    async with Cluster.open(3) as cluster:
+    async with Cluster.nats(existing_url) if existing_url else Cluster.open(3) as cluster:
         fleet = DemoFleet(cluster)
         try:
             await fleet.start()
             sockets = bind_sockets(port, "127.0.0.1")
             pages = Application([("/", Page), ("/state", State, {"fleet": fleet})])
             HTTPServer(pages).add_sockets(sockets)
-            print(f"The servers: NATS_URL={','.join(cluster.urls)}")
+            if not existing_url:  # print only a password that was generated for this run
+                print(f"The servers: NATS_URL={','.join(cluster.urls)}")
             address = f"http://127.0.0.1:{sockets[0].getsockname()[1]}"
             print(f"Open {address} to start a rollout. Press Ctrl-C to stop.", flush=True)
             await asyncio.Event().wait()
@@ -272,7 +274,10 @@ async def main(port: int) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--port", type=int, default=8060, help="dashboard port (0: any free port)")
+    parser.add_argument("--existing", action="store_true", help="use the servers at NATS_URL")
     args = parser.parse_args()
+    if args.existing and not os.environ.get("NATS_URL"):
+        parser.error("--existing needs the environment variable NATS_URL")
     os.environ.setdefault("KVCORE_BACKEND", "processes")
     with suppress(KeyboardInterrupt):
-        run(partial(main, args.port))
+        run(partial(main, args.port, os.environ["NATS_URL"] if args.existing else ""))
