@@ -8,19 +8,33 @@ should start quickly.
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
+from typer.core import TyperGroup
 
 from kvcore import __version__
+from kvcore.cli.arguments import UsageError
 from kvcore.cli.classroom import grade_class, write_handout
 from kvcore.cli.cluster import cluster
 from kvcore.cli.copy import copy
 from kvcore.cli.lab import open_lab
 from kvcore.cli.recover import recover
 from kvcore.doctor import doctor
+from kvcore.nats.display import redact_credentials
+
+
+class _RedactingGroup(TyperGroup):
+    def invoke(self, ctx: Any) -> Any:
+        try:
+            return super().invoke(ctx)
+        except UsageError as error:  # it may quote a misplaced URL
+            error.message = redact_credentials(error.message)
+            raise
+
 
 _cli = typer.Typer(
+    cls=_RedactingGroup,
     name="kvcore",
     help="A readable key-value cluster that speaks NATS, and its tools.",
     no_args_is_help=True,

@@ -5,7 +5,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -13,6 +13,8 @@ from kvcore.cli.session import CommandError
 from kvcore.jetstream.go_format import DURATION_UNITS, parse_duration
 from kvcore.limits import HOUR_NS, Nanos
 
+# typer doesn't export this class, and only its older versions take it from click.
+UsageError: Any = typer.BadParameter.__base__
 _PART = r"[-/_=a-zA-Z0-9]+"
 
 

@@ -17,6 +17,7 @@ from kvcore.cli.arguments import (
 )
 from kvcore.cli.session import CliSession, CommandError, JsonResponse
 from kvcore.jetstream.go_format import format_duration
+from kvcore.nats.display import escape_controls
 
 _HISTORY = typer.Option(min=1, max=64, help="Revisions that each key retains.")
 _REPLICAS = typer.Option(min=1, max=5, help="Servers that hold the bucket.")
@@ -117,7 +118,7 @@ async def info(session: CliSession, bucket: Bucket) -> None:
     for name, value in (config.get("metadata") or {}).items():
         if not name.startswith("_nats."):
             rows.append(("metadata", f"{name}={value}"))
-    typer.echo("\n".join(f"{name:<10}{value}" for name, value in rows))
+    typer.echo("\n".join(escape_controls(f"{name:<10}{value}") for name, value in rows))
 
 
 def _format_size(stream: JsonResponse) -> str:
@@ -143,7 +144,7 @@ async def ls(
         page = await session.call("STREAM.LIST", {"offset": offset})
         for stream in page.get("streams") or []:
             if stream["config"]["name"].startswith("KV_"):
-                name = stream["config"]["name"].removeprefix("KV_")
+                name = escape_controls(stream["config"]["name"].removeprefix("KV_"))
                 typer.echo(name if names else f"{name:<20} {_format_size(stream)}")
         offset += len(page.get("streams") or [])
         if not page.get("streams") or offset >= page["total"]:

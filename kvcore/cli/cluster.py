@@ -24,6 +24,7 @@ import typer
 from rich.console import Console
 from rich.live import Live
 from rich.table import Table
+from rich.text import Text
 
 from kvcore.cluster.docker.engine import NoEngineError, clean, engine
 from kvcore.cluster.local.supervisor import (
@@ -32,6 +33,7 @@ from kvcore.cluster.local.supervisor import (
     collect_status,
     send_command,
 )
+from kvcore.nats.display import escape_controls
 from kvcore.portable import quote
 
 DIRECTORY = Path("kvcore-cluster")
@@ -67,7 +69,7 @@ def up(
 ) -> None:
     """Start a cluster and show which server leads which streams, until Ctrl-C."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    console = Console()
+    console = _open_console()
     try:
         supervisor = Supervisor(servers, directory, flags or (), first_port=port)
     except (SupervisorError, OSError, ValueError) as error:
@@ -91,6 +93,10 @@ def up(
         raise _report_failure(str(error)) from error
     finally:
         supervisor.end()
+
+
+def _open_console() -> Console:
+    return Console(markup=False, emoji=False)  # a stream's name may contain [red] or :smile:
 
 
 def _stop_on_signals(supervisor: Supervisor) -> None:
@@ -143,7 +149,7 @@ def _build_table(rows: Sequence[dict[str, Any]]) -> Table:
             *(
                 row["server"],
                 row["url"],
-                f"[{color}]{_format_state(row)}[/]",
+                Text(_format_state(row), color),
                 _format_led_streams(row),
             ),
             *(str(row["streams"]), str(row["messages"])),
@@ -179,7 +185,7 @@ def _abbreviate_names(names: Sequence[str]) -> str:
     more = (
         f" and {len(names) - _MAX_LISTED_STREAMS} more" if len(names) > _MAX_LISTED_STREAMS else ""
     )
-    return (", ".join(names[:_MAX_LISTED_STREAMS]) or "nothing") + more
+    return escape_controls(", ".join(names[:_MAX_LISTED_STREAMS]) or "nothing") + more
 
 
 def _report_failure(text: str) -> typer.Exit:
@@ -221,7 +227,7 @@ def _status(
     while should_wait and not all(row["state"] == "up" and not row["missing"] for row in rows):
         time.sleep(_REFRESH_SECONDS / 4)
         rows = _send_command(directory, "status")["servers"]
-    console = Console()
+    console = _open_console()
     if console.is_terminal:
         console.print(_build_table(rows))
     else:

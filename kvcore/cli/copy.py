@@ -27,6 +27,10 @@ from kvcore.cli.copy_server import ServerBucket, ServerTarget
 from kvcore.cli.copy_source import Source
 from kvcore.cli.progress import ProgressBars
 from kvcore.cli.session import CommandError, run_interruptibly
+from kvcore.nats.display import escape_controls
+
+# user:password@host or token@host:port, unless it starts like a path.
+_LOGIN_WITHOUT_SCHEME = re.compile(r"(?!(\.*|[A-Za-z]:)[/\\])(.*:.*@.*|.*@.*:\d+/?)")
 
 
 class Target(Protocol):
@@ -52,7 +56,8 @@ def copy(source: str, target: str, bucket: str, *, replicas: int | None, may_rep
         writer = _build_target(target, bucket, bars, replicas=replicas, may_replace=may_replace)
         summary = asyncio.run(run_interruptibly(_copy(reader, writer, bars)))
     except (CommandError, nats.errors.Error) as error:
-        sys.stderr.write(f"kvcore copy: {str(error).removeprefix('nats: ')}\n")
+        message = escape_controls(str(error).removeprefix("nats: "), keep="\n")
+        sys.stderr.write(f"kvcore copy: {message}\n")
         return 1
     sys.stdout.write(summary + "\n")
     return 0
@@ -92,8 +97,12 @@ def _build_target(
 
 
 def _is_url(location: str) -> bool:
+    if "://" in location:
+        return True
+    if _LOGIN_WITHOUT_SCHEME.fullmatch(location):  # not quoted, because any part may be a password
+        raise CommandError("write nats://USER:PASSWORD@HOST:PORT for a server, ./NAME for a file")
     if re.fullmatch(r"[^/\\]+:\d+", location):
         raise CommandError(f"write nats://{location} for a server, ./{location} for a file")
     if location == "-":
         raise CommandError("cannot copy through a pipe: specify a file name")
-    return "://" in location
+    return False

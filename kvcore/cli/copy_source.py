@@ -84,7 +84,12 @@ class Source(Protocol):
 
 
 def check_key(message: CopiedMessage) -> None:
-    """Raise `CommandError` if the message uses the key reserved for gap fillers."""
+    """Raise `CommandError` if nats-py can't publish the key, or it is reserved for fillers."""
+    try:
+        message.subject.encode()
+    except UnicodeEncodeError as error:
+        reason = f"the key of revision {message.seq} ({message.subject}) is not UTF-8"
+        raise CommandError(f"{reason}, so it cannot be copied") from error
     if message.subject.split(".", 2)[2:] == [GAP_KEY]:
         reason = f"the source has a key {GAP_KEY}, which is reserved for kvcore copy"
         raise CommandError(f"{reason}: purge it there, or rename it")

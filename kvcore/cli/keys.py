@@ -21,6 +21,7 @@ from nats.js.errors import KeyWrongLastSequenceError, NotFoundError
 
 from kvcore.cli.arguments import Bucket, Force, Key, Pattern, allow_interrupt, confirm
 from kvcore.cli.session import CliSession, CommandError
+from kvcore.nats.display import escape_controls
 
 _TIME_FORMAT = "%Y-%m-%d %H:%M:%S"
 _REVISION_MAX = 2**63 - 1
@@ -140,7 +141,7 @@ async def list_keys(session: CliSession, bucket: str, pattern: str) -> None:
     await _consume(session, bucket, pattern, record, headers_only=True)
     for key in sorted(operations):
         if operations[key] == "PUT":
-            typer.echo(key)
+            typer.echo(escape_controls(key))
 
 
 async def _consume(
@@ -185,7 +186,8 @@ def _print_revision(key: str, message: Msg) -> None:
     time, revision = message.metadata.timestamp.astimezone(), message.metadata.sequence.stream
     operation = _get_operation(message)
     value = f" = {_format_value(message.data)}" if operation == "PUT" else ""
-    typer.echo(f"{time:{_TIME_FORMAT}}  revision {revision}  {operation} {key}{value}")
+    change = escape_controls(f"{operation} {key}{value}")
+    typer.echo(f"{time:{_TIME_FORMAT}}  revision {revision}  {change}")
 
 
 def _get_operation(message: Msg | RawStreamMsg) -> str:

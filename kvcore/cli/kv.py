@@ -16,7 +16,7 @@ import nats.js.errors as js_errors
 import typer
 
 from kvcore.cli import buckets, keys
-from kvcore.cli.arguments import read_duration
+from kvcore.cli.arguments import UsageError, read_duration
 from kvcore.cli.session import (
     NO_STREAM,
     UNAVAILABLE,
@@ -28,6 +28,7 @@ from kvcore.cli.session import (
     run_interruptibly,
 )
 from kvcore.limits import SECOND_NS
+from kvcore.nats.display import escape_controls, redact_credentials
 
 _ELSEWHERE = "For other commands and options, use the official NATS CLI."
 _COMMANDS: dict[str, Callable[..., Awaitable[None]]] = {
@@ -44,8 +45,6 @@ _COMMANDS: dict[str, Callable[..., Awaitable[None]]] = {
     "info": buckets.info,
     "edit": buckets.edit,
 }
-# typer doesn't export this class, and only its older versions take it from click.
-_UsageError: Any = typer.BadParameter.__base__
 
 
 def run_kv(args: Sequence[str]) -> int:
@@ -62,7 +61,7 @@ def run_kv(args: Sequence[str]) -> int:
         cli.command(name, help=command.__doc__)(_with_session(command))
     try:
         return cli(_strip_kv(args), prog_name="kvcore kv", standalone_mode=False) or 0
-    except _UsageError as error:
+    except UsageError as error:
         message, code = error.format_message(), 2
         if re.match(r"No such option\W+-\d", message):
             message = "write -- before a value that starts with a dash"
@@ -72,8 +71,7 @@ def run_kv(args: Sequence[str]) -> int:
             message = "too many arguments: put quotes around a value that has spaces"
     except CommandError as error:
         message, code = str(error), 1
-    message = re.sub(r"://\S*@", "://", message)
-    sys.stderr.write(f"kvcore kv: {message}\n")
+    sys.stderr.write(f"kvcore kv: {escape_controls(redact_credentials(message))}\n")
     return code
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from kvcore.jetstream.go_format import rfc3339
+from kvcore.nats.display import escape_controls
 from kvcore.node.consensus.identity import read_identity
 from kvcore.node.membership.recovery import RecoveredStream, StoredCluster, SurvivingData
 from kvcore.node.membership.salvage import repair_groups
@@ -76,7 +77,7 @@ def recover(directory: Path, server: str, *, into: Path | None = None, skip_prom
         text = str(error)
         if isinstance(error, DamagedStoreError) and into is None:
             text += f". To use what is left, run: {format_salvage_command(directory, server)}"
-        sys.stderr.write(f"kvcore recover: {text}\n")
+        sys.stderr.write(f"kvcore recover: {escape_controls(text)}\n")
         return 1
     sys.stdout.write(_DONE + advice if advice else "nothing was changed\n")
     return 0 if advice else 1
@@ -139,7 +140,8 @@ def _recover_store(directory: Path, server: str, into: Path | None, *, skip_prom
         stores = _open_stores(directory, stack)
         server = server or read_identity(stores["file"]).member
         for name in repair_groups(stores, server) if into else ():
-            sys.stdout.write(f"The settings of {name} were damaged: check them after the start.\n")
+            notice = f"The settings of {escape_controls(name)} were damaged"
+            sys.stdout.write(f"{notice}: check them after the start.\n")
         cluster = StoredCluster(stores)
         is_member = bool(cluster.members or cluster.owner)
         if not is_member and into is None:
@@ -192,9 +194,10 @@ def _check_member(cluster: StoredCluster, server: str, *, is_copy: bool) -> None
 def _print_contents(members: tuple[str, ...], streams: list[RecoveredStream]) -> None:
     owner = f"a cluster of {', '.join(members)}" if members else "a single server"
     sys.stdout.write(f"This store belongs to {owner}. It contains:\n")
-    width = max((len(stream.name) for stream in streams), default=0)
-    for stream in streams:
-        sys.stdout.write(f"  {stream.name:{width}}  {_describe_stream(stream)}\n")
+    names = [escape_controls(stream.name) for stream in streams]
+    width = max(map(len, names), default=0)
+    for name, stream in zip(names, streams, strict=True):
+        sys.stdout.write(f"  {name:{width}}  {_describe_stream(stream)}\n")
     if not streams:
         sys.stdout.write("  no streams\n")
     if any(stream.kept is SurvivingData.NOTHING and stream.others for stream in streams):

@@ -10,6 +10,7 @@ from typing import Any, TypeAlias, TypeVar
 
 import nats.errors
 from nats.aio.client import Client
+from nats.aio.msg import Msg
 
 T = TypeVar("T")
 JsonResponse: TypeAlias = dict[str, Any]  # a parsed JetStream API response
@@ -32,6 +33,21 @@ class ApiCallError(CommandError):
         self.err_code = int(error.get("err_code", 0))
         self.description = str(error.get("description", ""))
         super().__init__(f"the server returned an error: {self.description}")
+
+
+class _TolerantClient(Client):  # type: ignore[misc]
+    """Accepts subjects and status lines that aren't UTF-8, which would end nats-py's read loop."""
+
+    def _build_message(self, sid: int, subject: bytes, *rest: object) -> Msg:
+        message = super()._build_message(sid, b"", *rest)
+        message.subject = subject.decode("utf-8", "surrogateescape")
+        return message
+
+    async def _process_headers(self, headers: bytes) -> object:
+        try:
+            return await super()._process_headers(headers)
+        except UnicodeDecodeError:
+            return await super()._process_headers(b"NATS/1.0\r\n" + headers.partition(b"\r\n")[2])
 
 
 class CliSession:
@@ -84,7 +100,7 @@ async def connect(
         causes.append(error)
 
     logging.getLogger("asyncio").addFilter(_is_relevant)
-    client = Client()
+    client = _TolerantClient()
     try:
         await client.connect(
             servers if len(servers) > 1 else servers[0],

@@ -5,6 +5,7 @@ network faults. `connect(**options)` passes TLS settings and credentials to nats
 """
 
 import asyncio
+import re
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Sequence
@@ -17,6 +18,7 @@ from kvcore.cluster.base import BaseCluster, ServerCard
 from kvcore.cluster.credentials import split_login
 from kvcore.cluster.notebook import SHELL, current_scope
 from kvcore.cluster.recording_client import RecordingClient
+from kvcore.nats.display import escape_controls, redact_credentials
 from kvcore.sim.errors import NotSupportedError
 from kvcore.sim.runtime.coroutine_stack import report_client_error
 from kvcore.sim.runtime.loop import VirtualLoop
@@ -71,7 +73,7 @@ class RealCluster(BaseCluster):
         sys.stdout.write(self.shell_output(command))
 
     def shell_output(self, command: str) -> str:
-        return terminal.mask_output(terminal.run(command, self.urls))
+        return escape_controls(terminal.mask_output(terminal.run(command, self.urls)), keep="\n\t")
 
     def output(self, command: str) -> bytes:
         return terminal.output(command, self.urls)
@@ -119,7 +121,8 @@ class NatsCluster(RealCluster):
         self._url = url
 
     def __repr__(self) -> str:
-        return f"Cluster nats · {terminal.mask_output(self._url)}"
+        urls = ",".join(map(redact_credentials, re.split(r",(?=\w+://)", self._url)))
+        return f"Cluster nats · {terminal.mask_output(urls)}"
 
     @property
     def servers(self) -> Sequence[ServerCard]:

@@ -20,6 +20,7 @@ from nats.errors import NoRespondersError, NoServersError
 from nats.js.errors import ServiceUnavailableError
 
 from kvcore.jetstream.errors import SERVER_NOT_MEMBER, STREAM_NOT_FOUND, SYSTEM_UNAVAILABLE
+from kvcore.nats.display import escape_controls
 from kvcore.sim.errors import NoTracebackError, NotSupportedError
 from kvcore.structs import FrozenStruct
 
@@ -96,7 +97,7 @@ class ReplicaStatus(FrozenStruct):
         return f"{self.lag} behind" if self.lag else "not current"
 
     def __repr__(self) -> str:
-        return f"{self.server} {self.state}"
+        return escape_controls(f"{self.server} {self.state}")
 
 
 class _Peer(FrozenStruct):
@@ -246,7 +247,7 @@ async def remove_server(cluster: Connectable, name: str) -> None:
             if error is None or error["err_code"] == SERVER_NOT_MEMBER.err_code:
                 return
             if error["err_code"] != SYSTEM_UNAVAILABLE.err_code:
-                raise RuntimeError(error["description"])
+                raise RuntimeError(escape_controls(error["description"]))
         await asyncio.sleep(_RETRY_SECONDS)
     raise TimeoutError(
         f"The removal of {name} was not confirmed. A membership change needs a majority of the "
@@ -268,9 +269,9 @@ async def _request(client: Client, subject: str, body: bytes) -> _Reply:
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise RuntimeError(f"invalid reply to {subject}: {error}") from error
     if reply.error and reply.error.err_code == STREAM_NOT_FOUND.err_code:
-        raise StreamNotFoundError(reply.error.description)
+        raise StreamNotFoundError(escape_controls(reply.error.description))
     if reply.error:
-        raise RuntimeError(reply.error.description)
+        raise RuntimeError(escape_controls(reply.error.description))
     return reply
 
 

@@ -21,6 +21,7 @@ from collections.abc import Callable, Sequence
 from kvcore import executables
 from kvcore.cluster import programs
 from kvcore.cluster.credentials import split_login
+from kvcore.nats.display import escape_controls, redact_credentials
 
 TIMEOUT_SECONDS = 60.0
 
@@ -38,7 +39,7 @@ _MASKS: tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str]], ...] = (
     (re.compile(r"\bN[A-Z2-7]{55}\b"), lambda _m: "<server id>"),
     (re.compile(r"\b(?=\w*\d)(?=\w*[a-z])(?=\w*[A-Z])[0-9A-Za-z]{22}\b"), lambda _m: "<id>"),
     (re.compile(r"\b(127\.0\.0\.1|localhost|\[::1\]):\d+"), lambda m: f"{m[1]}:<port>"),
-    (re.compile(r"(?<=://)[^\s/@]+@"), lambda _m: "…@"),  # a user and a password
+    (re.compile(r"(?<=://)[^\s/]+@"), lambda _m: "…@"),  # a user and a password
 )
 
 
@@ -62,7 +63,8 @@ def output(command: str, urls: Sequence[str]) -> bytes:
     """Run a command and return its raw standard output; raise RuntimeError if it fails."""
     result = _run(command, urls, errors=subprocess.PIPE)
     if result.returncode != 0:
-        raise RuntimeError(f"{command}: {result.stderr.decode('utf-8', 'replace').strip()}")
+        message = f"{command}: {result.stderr.decode('utf-8', 'replace').strip()}"
+        raise RuntimeError(escape_controls(redact_credentials(message), keep="\n"))
     return result.stdout
 
 
@@ -96,7 +98,8 @@ def _parse(command: str) -> tuple[list[str], bytes]:
             case ["echo", *words], ["nats", *arguments] if not before.startswith("echo -"):
                 return arguments, " ".join(words).encode() + b"\n"
     raise ValueError(
-        f"Cannot run {command!r}. Use `nats …`, `echo … | nats …` or `echo -n … | nats …`, "
+        f"Cannot run {redact_credentials(command)!r}. "
+        "Use `nats …`, `echo … | nats …` or `echo -n … | nats …`, "
         "and put arguments that contain any of | ; & < > $ # ( in single quotes."
     )
 

@@ -21,6 +21,7 @@ from kvcore.cluster.replicas import (
     fetch_bucket_names,
     fetch_replicas,
 )
+from kvcore.nats.display import escape_controls
 from kvcore.sim.runtime.runner import outside_event_loop
 from kvcore.viz.figure import Table
 from kvcore.viz.palette import stylesheet
@@ -59,7 +60,7 @@ class ReplicaTable:
         raise NotSupportedError(_NEEDS_SIMULATOR)
 
     def __repr__(self) -> str:
-        return f"{self._table.text()}\n{self._note}"
+        return f"{self._table.text()}\n{escape_controls(self._note)}"
 
     def _repr_html_(self) -> str:
         content = f"{self._table.html()}<p>{escape(self._note)}</p>"

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TextIO
 
 from kvcore.limits import MICROSECOND_NS, SECOND_NS
+from kvcore.nats.display import escape_controls, redact_credentials
 from kvcore.node.routing.clients import ACCOUNT
 from kvcore.trace import Trace
 
@@ -57,7 +58,7 @@ class LogWriter:
 
     def fatal(self, text: str) -> None:
         """Log an error that stops the server."""
-        self._write_line("FTL", text)
+        self._write_line("FTL", redact_credentials(text))  # it may quote a misplaced URL
 
     def debug(self, text: str) -> None:
         """Log a message if debug logging (-D) is enabled."""
@@ -106,5 +107,5 @@ class LogWriter:
             seconds, rest = divmod(time.time_ns(), SECOND_NS)
             date_time = time.strftime("%Y/%m/%d %H:%M:%S", time.localtime(seconds))
             stamp = f"{date_time}.{rest // MICROSECOND_NS:06d} "
-        self._out.write(f"{self._prefix}{stamp}[{level}] {text}\n")
+        self._out.write(f"{self._prefix}{stamp}[{level}] {escape_controls(text)}\n")
         self._out.flush()

@@ -24,6 +24,7 @@ from kvcore import __version__, limits, portable
 from kvcore.custom_code import CustomCodeError
 from kvcore.jetstream.api.error_boundary import ErrorBoundary
 from kvcore.limits import SECOND_NS
+from kvcore.nats.display import redact_credentials
 from kvcore.node.config import NodeConfig
 from kvcore.node.io import StopMode
 from kvcore.node.node import Node
@@ -86,7 +87,7 @@ def serve(argv: Sequence[str], name: str = "kvcore") -> int:
             if tls is not None:
                 make_context(tls)
     except (flags.FlagError, SettingsError, ProcessError, SecretsError, TlsError) as error:
-        sys.stderr.write(f"{name}: {error}\n")
+        sys.stderr.write(f"{name}: {redact_credentials(str(error))}\n")
         return 1
     if settings.check_only:
         for warning in settings.warnings:

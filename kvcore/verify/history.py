@@ -22,6 +22,7 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from kvcore.nats.display import escape_controls
 from kvcore.sim.faults.operations import BucketEntry, History, Operation, Watch
 from kvcore.structs import FrozenStruct
 
@@ -36,7 +37,7 @@ class HistoryViolation(FrozenStruct):
     operations: tuple[Operation, ...] = ()
 
     def __str__(self) -> str:
-        lines = [f"{self.kind}: {self.text}"]
+        lines = [f"{self.kind}: {escape_controls(self.text)}"]
         return "\n".join(lines + [f"    {operation.line()}" for operation in self.operations])
 
 

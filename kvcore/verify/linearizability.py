@@ -27,6 +27,7 @@ from typing import Literal, NamedTuple, TypeAlias
 from msgspec.structs import replace
 
 from kvcore.limits import Nanos
+from kvcore.nats.display import escape_controls
 from kvcore.sim.faults.operations import History, Operation
 from kvcore.structs import FrozenStruct
 from kvcore.verify.shrinking import remove_unneeded
@@ -54,7 +55,7 @@ class LinearizabilityReport(FrozenStruct):
     reason: str = ""
 
     def __str__(self) -> str:
-        lines = [f"{self.result}: {self.reason}" if self.reason else self.result]
+        lines = [f"{self.result}: {escape_controls(self.reason)}" if self.reason else self.result]
         return "\n".join(lines + [f"    {operation.line()}" for operation in self.counterexample])
 
 

@@ -10,6 +10,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
+from kvcore.nats.display import escape_controls
 from kvcore.structs import FrozenStruct
 from kvcore.viz.palette import format_html_rules
 
@@ -26,10 +27,7 @@ class Table(FrozenStruct):
 
     def text(self) -> str:
         """Format the table as text with aligned columns."""
-        cells = [
-            self.columns,
-            *(tuple(_escape_line_breaks(cell) for cell in row) for row in self.rows),
-        ]
+        cells = [list(map(_escape_cell, row)) for row in (self.columns, *self.rows)]
         widths = [max(len(row[index]) for row in cells) for index in range(len(self.columns))]
         lines = ["  ".join(c.ljust(w) for c, w in zip(r, widths, strict=True)) for r in cells]
         return "\n".join(line.rstrip() for line in lines)
@@ -59,7 +57,7 @@ class Picture(FrozenStruct):
 
     def text(self) -> str:
         """Return the alt text followed by the table."""
-        return f"{self.alt}\n{self.table.text()}"
+        return f"{escape_controls(self.alt)}\n{self.table.text()}"
 
     def __repr__(self) -> str:
         return self.text()
@@ -190,5 +188,5 @@ def has_widgets() -> bool:
     return hasattr(get_ipython(), "kernel") and find_spec("ipywidgets") is not None
 
 
-def _escape_line_breaks(text: str) -> str:
-    return text.replace("\r", "␍").replace("\n", "⏎")
+def _escape_cell(text: str) -> str:
+    return escape_controls(text.replace("\r", "␍").replace("\n", "⏎"))

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from kvcore.frames import build_frame, decode_text
 from kvcore.limits import Nanos
+from kvcore.nats.display import escape_controls
 from kvcore.sim.runtime.clock import to_seconds
 from kvcore.structs import FrozenStruct
 
@@ -62,7 +63,8 @@ class Operation(FrozenStruct):
         if self.kind == "update":
             call += f" if {self.expected}"
         results = {"ok": f"revision {self.revision}", "refused": "refused", "unknown": "unknown"}
-        return f"{call} → {results[self.result]}{f' ({self.error})' if self.error else ''}"
+        error = f" ({self.error})" if self.error else ""
+        return escape_controls(f"{call} → {results[self.result]}{error}")
 
 
 class BucketEntry(FrozenStruct):
