@@ -1,4 +1,4 @@
-# The same commands as on your own machine. Copy the pattern for notebooks of your own.
+# The same commands as on your own machine. Forks skip these jobs; see notebooks.yml.
 name: test
 on:
   push:
@@ -15,6 +15,7 @@ env:
   MAKEFLAGS: ${{ inputs.make-args }}
 jobs:
   lint:
+    if: ${{ !github.event.repository.fork }}
     runs-on: ubuntu-latest
     timeout-minutes: 15
     steps:
@@ -29,6 +30,7 @@ jobs:
           node-version: "22"
       - run: pip install uv && make lint lint-js
   test:
+    if: ${{ !github.event.repository.fork }}
     strategy:
       fail-fast: false
       matrix:
@@ -48,6 +50,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: pip install uv && make lab LAB_ARGS=--copy-only && make test EXTENDED=1
   windows:
+    if: ${{ !github.event.repository.fork }}
     runs-on: windows-latest
     timeout-minutes: 45
     steps:

@@ -15,6 +15,7 @@ permissions:
   contents: read
 jobs:
   make:
+    if: ${{ !github.event.repository.fork }}
     runs-on: ubuntu-latest
     timeout-minutes: ${{ inputs.minutes }}
     steps:
