@@ -2,6 +2,8 @@
 
     python scripts/outputs.py [NN ...]
 
+NN is a lesson's number, or any notebook's path in course/ without the suffix, such as homework_1.
+
 Each lesson runs from top to bottom in a new kernel with the simulated cluster, its exercises
 unsolved. Outputs of exercises and checks, times and kernel versions are not stored. The execution
 count of a cell with outputs is its place among the code cells. Cells that call `check` are marked
@@ -21,7 +23,7 @@ from typing import Any
 import nbformat
 from nbclient import NotebookClient
 
-from kvcore.lessons import notebooks, number, write_atomically
+from kvcore.lessons import COURSE, notebooks, number, write_atomically
 
 KEEP_CELL = {"tags", "editable", "deletable", "former_hashes"}
 
@@ -100,11 +102,19 @@ def run(path: Path) -> None:
     print(f"{path.name}: {sum(bool(c.get('outputs')) for c in notebook.cells)} outputs stored")
 
 
+def find_notebooks(name: str, course: Path = COURSE) -> list[Path]:
+    """Return the notebooks with this number or path, and exit if there are none."""
+    if numbered := [path for path in notebooks(course) if number(path) == name]:
+        return numbered
+    if not (path := course / f"{name}.ipynb").is_file():
+        sys.exit(f"There is no lesson {name} and no {path}. Try a number such as 02, b1 or x1.")
+    return [path]
+
+
 def main() -> None:
-    selected = sys.argv[1:]
-    for path in notebooks():
-        if not selected or number(path) in selected:
-            run(path)
+    selected = [path for name in sys.argv[1:] for path in find_notebooks(name)]
+    for path in selected or notebooks():
+        run(path)
 
 
 if __name__ == "__main__":

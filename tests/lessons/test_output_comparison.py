@@ -1,6 +1,7 @@
 """Which differences from a stored output nbval reports, and how."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -11,6 +12,7 @@ from nbformat.v4 import new_code_cell, new_notebook, new_output
 
 from kvcore.lessons import COURSE
 from kvcore.viz import call_diagram
+from scripts.outputs import find_notebooks
 
 pytestmark = pytest.mark.slow
 
@@ -23,8 +25,9 @@ with patch("threading.Timer.start", lambda timer: timer.function()):
 """
 
 
-def run_nbval(folder, *cells):
-    nbformat.write(new_notebook(cells=list(cells)), folder / "lesson.ipynb")
+def run_nbval(folder, *cells, name="lesson.ipynb"):
+    (folder / name).parent.mkdir(exist_ok=True)
+    nbformat.write(new_notebook(cells=list(cells)), folder / name)
     shutil.copy(COURSE / "conftest.py", folder)
     command = [sys.executable, "-m", "pytest", "--nbval", "--color=no", "-rA"]
     return subprocess.run(command, cwd=folder, capture_output=True, check=False).stdout
@@ -42,6 +45,21 @@ def test_changed_diagram_is_reported_as_svg_source(tmp_path):
     assert b">bo</text>" in report
     assert b">ann</text>" in report
     assert b"base64" not in report
+
+
+@pytest.mark.parametrize(
+    ("name", "lesson"), [("extras/extra_1_keys.ipynb", "x1"), ("homework_1.ipynb", "homework_1")]
+)
+def test_changed_output_names_the_command_but_an_error_does_not(name, lesson, tmp_path):
+    cells = [new_code_cell(source, execution_count=1) for source in ("print(1)", "1 / 0")]
+    report = run_nbval(tmp_path, *cells, name=name).partition(b"short test summary")[0]
+    assert re.findall(rb"make outputs LESSON=(\S+)", report) == [lesson.encode()]
+    assert find_notebooks(lesson, tmp_path) == [tmp_path / name]
+
+
+def test_make_outputs_rejects_an_unknown_lesson(tmp_path):
+    with pytest.raises(SystemExit, match="no lesson 99"):
+        find_notebooks("99", tmp_path)
 
 
 @pytest.mark.parametrize("is_writable", [True, False], ids=["new home", "unwritable home"])
