@@ -32,17 +32,23 @@ def progress(lesson: str = "") -> None:
     """Show how many exercises of each part you have passed, or the details for one lesson.
 
     Raises:
-        LookupError: The lesson has no exercises.
+        LookupError: There is no such lesson.
 
     Example:
         >>> progress()
         >>> progress("02")
     """
-    rows = _list_rows(lesson)
+    numbers = [lesson] if lesson else _list_lesson_numbers()
+    rows = _list_rows(numbers)
+    if lesson and not rows:
+        if lesson not in _list_lesson_numbers():
+            raise LookupError(f'there is no lesson {lesson!r}; use a number such as "02" or "b1"')
+        print(f"Lesson {lesson} has no exercises.")
+        return
     scores = [
         f"{name}: {progress_file.score(name)}."
         for name in progress_file.scores()
-        if name.startswith(lesson)
+        if name in numbers
     ]
     if lesson:
         _show_report(
@@ -52,16 +58,21 @@ def progress(lesson: str = "") -> None:
         _show_report([_suggest_next(rows), *scores], _tabulate_parts(rows))
 
 
-def _list_rows(lesson: str) -> list[_ProgressRow]:
+def _list_lesson_numbers() -> list[str]:
+    """Go by the notebooks, because the exercises of a removed lesson stay installed."""
+    # A browser has only the learner's copies.
+    paths = lessons.lessons(lessons.COURSE) or lessons.lessons(progress_file.NOTEBOOK_FOLDER)
+    return [lessons.number(path) for path in paths] or [name[:2] for name in list_exercise_ids()]
+
+
+def _list_rows(numbers: list[str]) -> list[_ProgressRow]:
     saved, rows = progress_file.all_exercises(), []
     for name in list_exercise_ids():
-        if lesson in ("", name[:2]):
+        if name[:2] in numbers:
             state = saved.get(name, progress_file.ExerciseProgress())
             rows.append(
                 _ProgressRow(name[:2], name, bool(state.passed), state.attempts, state.hint)
             )
-    if not rows:
-        raise LookupError(f'there is no lesson {lesson!r}; use a number such as "02" or "b1"')
     return rows
 
 

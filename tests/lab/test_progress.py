@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from kvcore import lessons
 from kvcore.lab import check, hint, progress, progress_file
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get
@@ -29,6 +30,17 @@ def folders(tmp_path, monkeypatch):
         return folder
 
     return stand_in
+
+
+@pytest.fixture
+def course(tmp_path, monkeypatch):
+    """Provide a notebook for every exercise, even if the real course has dropped some."""
+    (tmp_path / lessons.EXTRAS).mkdir()
+    for kind, digit, _ in list_exercise_ids():
+        prefix = {"b": "build_", "x": "extras/extra_"}.get(kind, kind)
+        (tmp_path / f"{prefix}{digit}_lesson.ipynb").touch()
+    monkeypatch.setattr(lessons, "COURSE", tmp_path)
+    return tmp_path
 
 
 def test_attempts_hints_and_the_first_pass_are_kept(file):
@@ -159,6 +171,7 @@ def test_progress_rejects_an_unknown_lesson(file, lesson):
         ("00a x1a", "", "01a"),
     ],
 )
+@pytest.mark.usefixtures("course")
 def test_progress_suggests_the_next_exercise_of_the_current_part(
     file, capsys, passed, tried, suggested
 ):
@@ -168,7 +181,26 @@ def test_progress_suggests_the_next_exercise_of_the_current_part(
     assert f"Next: exercise {suggested}" in capsys.readouterr().out
 
 
-def test_progress_counts_by_part(file, capsys):
+def test_progress_accepts_a_lesson_without_exercises(file, course, capsys):
+    (course / "89_sharding.ipynb").touch()
+    progress("89")
+    assert capsys.readouterr().out == "Lesson 89 has no exercises.\n"
+
+
+@pytest.mark.parametrize("is_installed", [True, False], ids=["installed", "browser"])
+def test_progress_omits_a_removed_lesson(file, course, capsys, monkeypatch, is_installed):
+    if not is_installed:
+        monkeypatch.setattr(lessons, "COURSE", course / "missing")
+        monkeypatch.setattr(progress_file, "NOTEBOOK_FOLDER", course)
+    progress_file.add_attempt("10a", passed=False)
+    (course / "10_lesson.ipynb").unlink()
+    progress()
+    assert "10a" not in capsys.readouterr().out
+    progress("10")  # the learner may still have a copy
+    assert "tried" in capsys.readouterr().out
+
+
+def test_progress_counts_by_part(file, course, capsys):
     progress_file.add_attempt("07a", passed=True)
     progress_file.add_attempt("08a", passed=False)
     progress()
