@@ -121,7 +121,7 @@ def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> 
             "part": course.find_part(course.number(lesson)),
             "number": course.number(lesson),
             "title": title(lesson),
-            "topics": topics[lesson.stem],
+            "topics": topics.get(lesson.stem, ""),
         }
         for lesson in lessons
     ]
