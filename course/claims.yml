@@ -1,6 +1,5 @@
 # What an introductory article on NATS KV claims, in its order and in our own words; what came out;
 # and the cells that show it, each as the number of a lesson and the id of a cell.
-# Each lesson has a cell here.
 
 - claim: The key-value store can serve as a distributed, strongly consistent, replicated database.
   outcome: True for writes, which all replicas apply in one order; reads can be stale.

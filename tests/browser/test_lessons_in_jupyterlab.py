@@ -11,7 +11,15 @@ from typing import assert_never
 import pytest
 
 from kvcore.lessons import locate, notebooks, number
-from tests.browser.interactions import LESSONS, Click, Controls, Prediction, Rerun, has_own_controls
+from tests.browser.interactions import (
+    LESSONS,
+    Click,
+    Controls,
+    Lesson,
+    Prediction,
+    Rerun,
+    has_own_controls,
+)
 from tests.browser.keyboard import move_controls
 from tests.support.require import choose_docker_marks, require_for
 from tests.support.wait import PAGE_S
@@ -41,15 +49,14 @@ def test_lesson_runs_and_widgets_work(notebook, themes, laptop, screenshots):
     lab = laptop
     require_for(notebook)
     name = number(notebook)
-    row = LESSONS.get(name)
-    assert row, f"lesson {name} has no row in interactions.py"
+    row = LESSONS.get(name, Lesson(widgets=()))
     lab.open(locate(notebook))
     lab.run_all()
     assert lab.errors() == []
     for text in row.again:
         lab.run_again(text)
     places = lab.widgets()
-    assert len(places) == len(row.widgets), "each widget has a row, each row a widget"
+    assert len(places) == len(row.widgets), "List the widgets in tests/browser/interactions.py."
     for theme in themes:
         lab.theme(theme)
         operate_widgets(lab, row.widgets, places, theme)

@@ -4,7 +4,7 @@ import pytest
 
 pytestmark = [pytest.mark.browser, pytest.mark.serial, pytest.mark.xdist_group("browser")]
 
-LESSON = "12_limits_and_retention.ipynb"  # any lesson works: the tests add their own cells
+LESSON = "00_start_here.ipynb"  # any lesson works: the tests add their own cells
 BUCKET = """
 import asyncio
 from kvcore.lab import Cluster, player

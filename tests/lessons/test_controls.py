@@ -85,7 +85,7 @@ def test_every_control_has_endings_and_a_stored_picture():
         for cell in cells(path, "code")
         if "interactive(" in cell.source and number(path) != "x2"  # it plots; see the last test
     }
-    assert found.keys() == TITLES.keys()
+    assert found.keys() == TITLES.keys(), "Update TITLES in tests/lessons/test_controls.py."
     for cell in found.values():
         assert "image/svg+xml" in cell.outputs[0].data["text/html"], cell.id
         assert not tags(cell), "nbval compares a control, and the browser tests run it"

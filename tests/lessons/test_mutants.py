@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvcore.lab.checks import sandbox
-from kvcore.lab.checks.exercise import grade
+from kvcore.lab.checks.exercise import get, grade
 from kvcore.lessons import lessons, number
 from tests.support import grading
 from tests.support.wait import HANG_S
@@ -31,7 +31,7 @@ def read_harmless(exercise_id):
 
 def test_harmless_mutants_have_an_exercise_and_a_reason():
     for path in HARMLESS.glob("*.toml"):
-        assert path.stem in CODING_EXERCISES
+        assert get(path.stem).kind == "code", path.name
         assert all(read_harmless(path.stem).values()), path.name
 
 

@@ -27,6 +27,7 @@ from kvcourse.exercises.lesson18_real_nats.comparison import (
     expectations,
     expected,
 )
+from tests.support.lesson_files import BY_NUMBER, read
 from tests.support.require import require
 from tests.support.stale_reads import (
     count_puts_until_stale,
@@ -103,9 +104,9 @@ def test_the_rows_name_cells_and_proofs_that_exist():
         assert (ROOT / row.proof).exists(), row
         for cell in row.cells:
             lesson, _, name = cell.partition(" ")
-            (path,) = (ROOT / "course").glob(f"{lesson}_*.ipynb")
-            ids = [each["id"] for each in json.loads(path.read_text())["cells"]]
-            assert name in ids, cell
+            ids = [each.id for each in read(BY_NUMBER[lesson]).cells] if lesson in BY_NUMBER else []
+            table = "course/kvcourse/exercises/lesson18_real_nats/comparison.py"
+            assert name in ids, f"Update or delete {cell!r} in {table}."
 
 
 def topics(**asked) -> list[str]:

@@ -37,8 +37,9 @@ def test_no_cell_hides_its_source(path):
 def test_folded_explanation_follows_every_outcome_and_begins_with_an_option(path):
     cells = nbformat.read(path, as_version=4).cells
     questions, outcomes = find_calls(cells, "predict"), find_calls(cells, "outcome")
-    assert outcomes
-    assert outcomes.keys() == questions.keys()
+    shown = re.findall(r'"Predict (\w+\.[\w-]+):', path.read_text("utf-8"))
+    advice = f"In {path}, each `predict` needs an `outcome` and a stored output."
+    assert outcomes.keys() == questions.keys() == set(shown), advice
     for prediction_id, index in outcomes.items():
         text = next(cell.source for cell in cells[index:] if cell.cell_type == "markdown")
         fold = FOLD.match(text)

@@ -30,7 +30,7 @@ SHELL.leave()
 def find_undefined_names(notebook):
     """Return (section, name) for each name that neither the setup nor the section provides."""
     sections = split_sections(notebook)
-    setup = sections.pop(SETUP)
+    setup = sections.pop(SETUP, [])
     found = set()
     for title, cells in sections.items():
         defined, needed = set(BUILTINS), set()
@@ -46,7 +46,7 @@ def find_overwritten_names(notebook):
     """Return (section, name) for each name that it binds while another section's cell needs it."""
     sections = split_sections(notebook)
     inputs = {title: set().union(*map(find_inputs, cells)) for title, cells in sections.items()}
-    from_setup = set().union(*map(find_bound_names, sections.pop(SETUP)))
+    from_setup = set().union(*map(find_bound_names, sections.pop(SETUP, [])))
     found = set()
     for title, cells in sections.items():
         needed = set().union(*(names for other, names in inputs.items() if other != title))
@@ -60,20 +60,20 @@ def find_overwritten_names(notebook):
 @each_notebook
 def test_setup_cells_come_first_and_hold_the_imports_except_for_plots(path):
     sections = split_sections(read(path))
-    assert next(iter(sections)) == SETUP
+    advice = f"In {path}, put the imports above the first ## and tag only those cells `setup`."
+    assert next(iter(sections), None) == SETUP, advice
     for title, cells in sections.items():
         for cell in cells:
-            assert ("setup" in tags(cell)) == (title == SETUP), cell.id
-            assert title == SETUP or "analysis" in tags(cell) or not IMPORT.search(cell.source), (
-                cell.id
-            )
+            assert ("setup" in tags(cell)) == (title == SETUP), f"{advice} See cell {cell.id}."
+            may_import = title == SETUP or "analysis" in tags(cell)
+            assert may_import or not IMPORT.search(cell.source), f"{advice} See cell {cell.id}."
 
 
 @each_notebook
 def test_sections_share_only_names_from_setup(path):
     notebook = read(path)
-    assert find_undefined_names(notebook) == set()
-    assert find_overwritten_names(notebook) == set()
+    assert find_undefined_names(notebook) == set(), f"Define these names in the setup of {path}."
+    assert find_overwritten_names(notebook) == set(), f"Rename these variables in {path}."
 
 
 @pytest.mark.parametrize("path", lessons(), ids=lambda path: path.stem)
@@ -81,7 +81,8 @@ def test_setup_imports_the_lab_functions_that_the_text_calls(path):
     notebook = read(path)
     text = "\n".join(cell.source for cell in notebook.cells if cell.cell_type == "markdown")
     called = set(re.findall(r"(?m)(?:`|^)(?:await )?(\w+)\(", text)) & set(lab.__all__)
-    assert called <= set().union(*map(find_bound_names, split_sections(notebook)[SETUP]))
+    missing = called.difference(*map(find_bound_names, split_sections(notebook).get(SETUP, [])))
+    assert not missing, f"Import {missing} in the setup of {path}."
 
 
 def make_notebook(*sources):

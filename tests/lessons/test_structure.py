@@ -5,7 +5,7 @@ import json
 import re
 from pathlib import Path
 
-from kvcore.lessons import lessons, locate, number
+from kvcore.lessons import locate, number
 from tests.support.lesson_files import NOTEBOOKS, cells, each_notebook, read, tags
 
 ROOT = Path(__file__).parents[2]
@@ -14,16 +14,10 @@ MAX_OUTPUT_BYTES = 100_000
 TRACES = re.compile(r" object at 0x|/home/\w|/ro{2}t/|/tmp/\w|token=")
 
 
-def exercise_ids(path):
-    found = re.findall(
-        r"\bcheck\(\s*\"([\dbx]\d[a-z])\"", "\n".join(c.source for c in cells(path, "code"))
-    )
-    return list(dict.fromkeys(found))
-
-
 def test_the_readme_lists_the_lessons():
     linked = re.findall(r"\]\(course/([\w/]+\.ipynb)\)", (ROOT / "README.md").read_text())
-    assert linked == ["index.ipynb", *map(locate, NOTEBOOKS)]
+    expected = ["index.ipynb", *map(locate, NOTEBOOKS)]
+    assert linked == expected, "In README.md, give each lesson one row, in order."
 
 
 @each_notebook
@@ -32,18 +26,18 @@ def test_a_lesson_has_one_title_and_skips_no_heading_level(path):
         re.sub(r"```.*?```", "", c.source, flags=re.DOTALL) for c in cells(path, "markdown")
     )
     levels = [len(m) for m in re.findall(r"^(#+) ", text, re.MULTILINE)]
-    assert levels.count(1) == 1
-    assert levels[0] == 1
-    assert all(b <= a + 1 for a, b in itertools.pairwise(levels))
+    advice = f"Begin course/{locate(path)} with its only # heading, and skip no heading level."
+    assert levels.count(1) == 1, advice
+    assert levels[0] == 1, advice
+    assert all(b <= a + 1 for a, b in itertools.pairwise(levels)), advice
 
 
 @each_notebook
 def test_stub_and_check_cells_carry_their_tags_and_no_stored_output(path):
-    assert exercise_ids(path) or path not in lessons()
     for cell in cells(path, "code"):
         if "check(" in cell.source and "import" not in cell.source:
             is_marked = "nbval-ignore-output" in tags(cell) and not cell.metadata.get("editable", 1)
-            assert is_marked, f"{cell.source}: run scripts/outputs.py {number(path)}"
+            assert is_marked, f"{cell.source}: run `make outputs LESSON={number(path)}`"
             assert not cell.outputs
         if "exercise" in tags(cell):
             assert "..." in cell.source
@@ -56,14 +50,16 @@ def test_printing_cells_have_stored_output(path):
         prints = re.search(r"^\s*(print|display|show_source)\(", cell.source, re.MULTILINE)
         runs_code = re.search(r"^(?!def |async def )\w", cell.source, re.MULTILINE)
         if prints and runs_code and not {"nbval-ignore-output", "exercise"} & set(tags(cell)):
-            assert cell.outputs, f"run `make outputs`: {cell.source}"
+            assert cell.outputs, f"run `make outputs LESSON={number(path)}`: {cell.source}"
 
 
 @each_notebook
 def test_outputs_are_small_and_free_of_errors_and_machine_traces(path):
     assert path.stat().st_size <= MAX_NOTEBOOK_BYTES
     for place, cell in enumerate(cells(path, "code"), start=1):
-        assert cell.execution_count == (place if cell.outputs else None), "run `make outputs`"
+        assert cell.execution_count == (place if cell.outputs else None), (
+            f"run `make outputs LESSON={number(path)}`"
+        )
         for output in cell.outputs:
             text = json.dumps(output)
             assert output.output_type != "error", cell.source

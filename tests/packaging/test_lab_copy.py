@@ -39,7 +39,9 @@ def test_linked_files_are_copied(tmp_path):
             if cell.cell_type == "markdown":
                 links |= set(re.findall(r"\]\((?!https?:)([^)#]+)", cell.source))
     assert "glossary.ipynb" in links
-    assert [link for link in sorted(links) if not (tmp_path / link).exists()] == []
+    existing = [link for link in sorted(links) if (COURSE / link).exists()]  # see test_navigation
+    missing = [link for link in existing if not (tmp_path / link).exists()]
+    assert not missing, f"List {missing} in course/handout.txt."
 
 
 def test_edited_glossary_is_preserved(folders):
