@@ -9,6 +9,8 @@ class NotebooksHook(BuildHookInterface):
     def initialize(self, version: str, build_data: dict) -> None:
         if version == "editable":  # it reads the notebooks in the checkout
             return
+        pins = Path(self.root, "scripts/constraints.txt")  # for a handout's workflow
+        build_data["force_include"][str(pins)] = "kvcore/classroom/constraints.txt"
         for path in Path(self.root, "course").iterdir():
             if path.name != "kvcourse" and not path.name.startswith((".", "__")):
                 build_data["force_include"][str(path)] = f"kvcourse/notebooks/{path.name}"
