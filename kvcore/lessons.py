@@ -19,6 +19,9 @@ GLOSSARY = "glossary.ipynb"
 ANIMATION = "player.gif"  # on the start page
 START_PAGE = "index.ipynb"
 MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when it was copied
+HANDOUT_LIST = "handout.txt"  # in the course: an instructor's additional files for learners
+HANDOUT_MARKER = ".handout"
+WORKFLOW = ".github/workflows/classroom.yml"  # in a handout
 PARTS = {  # by the number of their first lesson
     "00": "Part I: Streams, revisions, replication and partitions",
     "08": "Part II: Data over time",
@@ -26,6 +29,8 @@ PARTS = {  # by the number of their first lesson
     "b1": "Part IV: Build your own",
     "x1": "Extras",
 }
+_FLEET = "examples/fleet"
+_PRIVATE_PATH = re.compile(r"^kvcourse/|(^|/)(\.|__pycache__/)")
 
 
 class UnknownLessonError(LookupError):
@@ -76,6 +81,7 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
     """Create or update a learner's copies of the lessons and of the files they refer to.
 
     An edited file is never overwritten. Its update is saved beside it, as `01_….new.ipynb`.
+    A handout is left as it is, because its lessons may be an instructor's own.
 
     Returns:
         One message for each file that has an update or is empty.
@@ -83,8 +89,10 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
     Raises:
         OSError: The folder is not writable.
     """
+    if is_handout(folder):
+        return []
     folder.mkdir(parents=True, exist_ok=True)
-    copied_hashes = _read_manifest(folder)
+    copied_hashes = read_manifest(folder)
     messages = []
     for source in list_learner_files(course):
         name = source.relative_to(course).as_posix()
@@ -98,17 +106,23 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
             continue
         if message := _update_copy(source, target, copied_hashes.get(name)):
             messages.append(message)
-        copied_hashes[name] = _hash_content(source)
-    if copied_hashes != _read_manifest(folder):
+        copied_hashes[name] = hash_content(source.read_bytes())
+    if copied_hashes != read_manifest(folder):
         write_atomically(folder / MANIFEST, json.dumps(copied_hashes, indent=1).encode())
     return messages
 
 
-def reset_lesson(lesson: Path, folder: Path) -> Path:
-    """Replace the learner's copy of a lesson with a clean one, and return the backup's path."""
+def is_handout(folder: Path) -> bool:
+    """Return whether `kvcore handout` wrote a folder. Release 0.2.0 left no marker."""
+    is_legacy = (folder / WORKFLOW).exists() and (folder / MANIFEST).exists()
+    return is_legacy or (folder / HANDOUT_MARKER).exists()
+
+
+def reset_lesson(lesson: Path, folder: Path) -> Path | None:
+    """Write a clean copy of a lesson, and return the backup of the learner's, if there was one."""
     target = folder / locate(lesson)
-    backup = move_to_backup(target)
-    _remove_update(target.with_suffix(".new.ipynb"), _hash_content(lesson))
+    backup = move_to_backup(target) if target.exists() else None
+    _remove_update(target.with_suffix(".new.ipynb"), hash_content(lesson.read_bytes()))
     _copy_without_outputs(lesson, target)
     return backup
 
@@ -141,12 +155,38 @@ def write_atomically(target: Path, content: bytes, *, back_up: bool = False) -> 
 
 def list_learner_files(course: Path) -> list[Path]:
     """Return the files that `copy_lessons` copies."""
-    fleet_example = [path for path in sorted(course.glob("examples/fleet/*")) if path.is_file()]
+    fleet_example = [path for path in match_files(course, _FLEET) if path.parent == course / _FLEET]
     pages = [path for name in (START_PAGE, ANIMATION, GLOSSARY) for path in course.glob(name)]
-    return [*notebooks(course), *pages, *fleet_example]
+    listed = [path for line in read_handout_list(course) for path in match_files(course, line)]
+    return list(dict.fromkeys([*notebooks(course), *pages, *fleet_example, *listed]))
 
 
-def _read_manifest(folder: Path) -> dict[str, str]:
+def read_handout_list(course: Path) -> list[str]:
+    """Return the patterns in the course's `handout.txt`, if it has one."""
+    file = course / HANDOUT_LIST
+    lines = file.read_text("utf-8-sig", "replace").splitlines() if file.exists() else []
+    return [line for line in map(str.strip, lines) if line and not line.startswith("#")]
+
+
+def match_files(course: Path, pattern: str) -> list[Path]:
+    """Return the files that a pattern matches, and those below the folders that it matches.
+
+    An invalid pattern matches nothing. None matches a hidden file, a solution, or a path with "..".
+    """
+    try:
+        matches = sorted(course.glob(pattern)) if Path(pattern).parts else []
+    except (ValueError, NotImplementedError):
+        return []
+    return [
+        path
+        for match in matches
+        for path in (sorted(match.rglob("*")) if match.is_dir() else [match])
+        if path.is_file() and not _PRIVATE_PATH.search(path.relative_to(course).as_posix())
+    ]
+
+
+def read_manifest(folder: Path) -> dict[str, str]:
+    """Return each copied file's hash by its relative path, or {} without a valid manifest."""
     try:
         hashes = json.loads((folder / MANIFEST).read_bytes())
     except (FileNotFoundError, ValueError):
@@ -158,8 +198,8 @@ def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | N
     if not target.exists():
         _copy_without_outputs(source, target)
         return None
-    target_hash = _hash_content(target)
-    if _hash_content(source) in (copied_hash, target_hash):
+    target_hash = hash_content(target.read_bytes())
+    if hash_content(source.read_bytes()) in (copied_hash, target_hash):
         return None
     if target_hash == copied_hash:
         _copy_without_outputs(source, target)
@@ -172,14 +212,13 @@ def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | N
 
 def _remove_update(update: Path, unedited_hash: str | None) -> None:
     """Delete a `.new` file, or back it up if the learner has worked in it."""
-    if update.exists() and _hash_content(update) != unedited_hash:
+    if update.exists() and hash_content(update.read_bytes()) != unedited_hash:
         move_to_backup(update)
     update.unlink(missing_ok=True)
 
 
-def _hash_content(path: Path) -> str:
+def hash_content(content: bytes) -> str:
     """Hash only the cell sources of a notebook, so that running it does not count as an edit."""
-    content = path.read_bytes()
     with suppress(ValueError, KeyError, TypeError):  # not a notebook
         cells = json.loads(content)["cells"]
         sources = [[cell["cell_type"], "".join(cell["source"])] for cell in cells]
@@ -187,13 +226,18 @@ def _hash_content(path: Path) -> str:
     return hashlib.sha256(content).hexdigest()
 
 
-def _copy_without_outputs(source: Path, target: Path) -> None:
-    content = source.read_bytes()
+def remove_outputs(content: bytes) -> bytes:
+    """Return a notebook without its outputs and widget state, or any other file unchanged."""
     with suppress(ValueError, KeyError, TypeError):  # not a notebook
         notebook = json.loads(content)
         for cell in notebook["cells"]:
             if cell["cell_type"] == "code":
                 cell["outputs"], cell["execution_count"] = [], None
+        notebook.get("metadata", {}).pop("widgets", None)
         content = json.dumps(notebook, indent=1, ensure_ascii=False).encode() + b"\n"
+    return content
+
+
+def _copy_without_outputs(source: Path, target: Path) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
-    write_atomically(target, content)
+    write_atomically(target, remove_outputs(source.read_bytes()))

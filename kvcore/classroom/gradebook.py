@@ -6,7 +6,12 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import nullcontext
+from multiprocessing.pool import ThreadPool
 from pathlib import Path
+from threading import Lock
+
+from filelock import FileLock
 
 from kvcore.classroom.feedback import render_feedback
 from kvcore.classroom.runners import GradingJob, GradingReport
@@ -21,6 +26,7 @@ from kvcore.lessons import number, write_atomically
 from kvcore.structs import FrozenStruct
 
 _MAX_NAMED_FILES = 3
+_READ_LOCK = Lock()  # the students of one download share a ZipFile
 
 
 class GradingOptions(FrozenStruct):
@@ -34,6 +40,12 @@ class GradingOptions(FrozenStruct):
     run: Callable[[GradingJob], GradingReport]
 
 
+class _GradedSubmission(FrozenStruct):
+    scores: dict[str, float]
+    problems: list[str]
+    feedback: dict[str, bytes]  # by the lesson's file name
+
+
 class GradebookError(Exception):
     """The output exists, and new rows cannot be merged into it."""
 
@@ -44,6 +56,9 @@ class Gradebook:
     New rows replace a student's earlier ones. Other rows and added columns are kept, and the file
     is backed up before the first change.
 
+    Attributes:
+        lock: Excludes the other processes that write to this file. It is reentrant.
+
     Raises:
         GradebookError: The file is not a gradebook for these lessons.
     """
@@ -52,13 +67,17 @@ class Gradebook:
         self.exercise_ids = [key for lesson in lessons for key in list_lesson_exercises(lesson)]
         self._columns = ["student", *self.exercise_ids, "total", "possible", "status"]
         self._file = file
-        self._rows: dict[str, list[dict[str, str]]] = {}  # by ID in lowercase
-        self._graded: set[str] = set()
-        self._needs_backup = bool(file and file.exists())
-        if file and self._needs_backup:
-            self._load(file)
+        self.lock = FileLock(file.with_name(f".{file.name}.lock")) if file else nullcontext()
+        self._own_rows: dict[str, list[dict[str, str]]] = {}  # by ID in lowercase
+        with self.lock:
+            self._needs_backup = bool(file and file.exists())
+            if file:
+                self._load(file)  # fail before grading anything
 
-    def _load(self, file: Path) -> None:
+    def _load(self, file: Path) -> tuple[list[str], dict[str, list[dict[str, str]]]]:
+        """Return the file's columns, and its rows by ID in lowercase."""
+        if not file.exists():
+            return self._columns, {}
         advice = "Pass the same --lesson options as before, or another --output."
         try:
             with file.open(encoding="utf-8-sig", newline="") as text:
@@ -71,9 +90,10 @@ class Gradebook:
             raise GradebookError(f"{file} has other columns. {advice}")
         if any(None in row for row in rows) or len(set(columns)) < len(columns):
             raise GradebookError(f"Give each column of {file} its own heading.")
-        self._columns = columns
+        by_student: dict[str, list[dict[str, str]]] = {}
         for row in rows:
-            self._rows.setdefault(row["student"].casefold(), []).append(row)
+            by_student.setdefault(row["student"].casefold(), []).append(row)
+        return columns, by_student
 
     def add(self, student: str, scores: dict[str, float], status: str) -> dict[str, str]:
         """Write a student's row, and return it. Raises OSError if the file is not writable."""
@@ -81,58 +101,90 @@ class Gradebook:
         points |= {"total": sum(points.values()), "possible": len(points)}
         row = {name: f"{value:g}" for name, value in points.items()}
         row |= {"student": student, "status": status}
-        rows = self._rows.setdefault(student.casefold(), [])
+        is_first = not self._own_rows
+        self._own_rows.setdefault(student.casefold(), []).append(row)
         if self._file is None:
-            print(self._format([row], has_header=not self._graded), end="", flush=True)
+            print(_format_rows(self._columns, [row], has_header=is_first), end="", flush=True)
         else:
-            if student.casefold() not in self._graded:
-                row = (rows[0] if len(rows) == 1 else {}) | row
-                rows.clear()
-            rows.append(row)
-            text = self._format(row for rows in self._rows.values() for row in rows)
-            if backup := write_atomically(self._file, text.encode(), back_up=self._needs_backup):
-                self._needs_backup = False
-                print(f"The previous grades are in {backup}", file=sys.stderr)
-        self._graded.add(student.casefold())
+            with self.lock:
+                self._replace_rows(self._file, student.casefold())
         return row
 
-    def _format(self, rows: Iterable[dict[str, str]], *, has_header: bool = True) -> str:
-        text = io.StringIO()
-        writer = csv.DictWriter(text, self._columns, lineterminator="\n")
-        if has_header:
-            writer.writeheader()
-        writer.writerows(rows)
-        return text.getvalue()
+    def _replace_rows(self, file: Path, student: str) -> None:
+        columns, by_student = self._load(file)  # another grader may have changed it
+        earlier, own = by_student.get(student, []), self._own_rows[student]
+        if len(earlier) == len(own) == 1:
+            own[0] = earlier[0] | own[0]
+        by_student[student] = own
+        text = _format_rows(columns, (row for rows in by_student.values() for row in rows))
+        if backup := write_atomically(file, text.encode(), back_up=self._needs_backup):
+            self._needs_backup = False
+            print(f"The previous grades are in {backup}", file=sys.stderr)
+
+
+def _format_rows(
+    columns: list[str], rows: Iterable[dict[str, str]], *, has_header: bool = True
+) -> str:
+    text = io.StringIO()
+    writer = csv.DictWriter(text, columns, lineterminator="\n")
+    if has_header:
+        writer.writeheader()
+    writer.writerows(rows)
+    return text.getvalue()
 
 
 def write_grades(
-    roster: Sequence[tuple[str, list[SubmittedFile]]], options: GradingOptions, book: Gradebook
+    roster: Sequence[tuple[str, list[SubmittedFile]]],
+    options: GradingOptions,
+    book: Gradebook,
+    jobs: int,
 ) -> None:
-    """Grade each student's name and files, and write the row as soon as it is complete.
+    """Grade `jobs` students at a time, and write each row once those before it are written.
 
     Raises:
         OSError: The output or the feedback folder is not writable, or Docker has failed.
+        GradebookError: Another grader has written the output for other lessons.
     """
     id_counts = Counter(_clean_id(name).casefold() for name, _ in roster)
-    for name, files in roster:
-        student, submission = _clean_id(name), Submission(files)
-        scores: dict[str, float] = {}
-        problems = ["too large"] if submission.is_too_large else []
-        if submission.unreadable:
-            problems.append(f"unreadable ({_join_names(submission.unreadable)})")
-        for lesson in options.lessons:
-            submitted = submission.select(lesson)
-            report = _grade_lesson(name, lesson, submitted, options)
-            scores |= {key: report.scores.get(key, 0) for key in list_lesson_exercises(lesson)}
-            problems += [f"{number(lesson)}: {problem}" for problem in sorted(report.problems)]
-            if options.feedback:
-                target = options.feedback / student / lesson.name
-                target.parent.mkdir(parents=True, exist_ok=True)
-                write_atomically(target, render_feedback(lesson, submitted, report), back_up=True)
-        if id_counts[student.casefold()] > 1:
-            problems.append(f"duplicate ID ({str(files[0].path).partition('/')[0]})")
-        row = book.add(student, scores, "; ".join(map(_clean_text, problems)) or "ok")
-        print(f"{student}: {row['total']} of {row['possible']} ({row['status']})", file=sys.stderr)
+    # Unlike an executor, this pool doesn't delay Ctrl-C. Each job's watchdog then cleans up.
+    with ThreadPool(jobs) as pool:
+        results = pool.imap(lambda entry: _grade_submission(entry[0], entry[1], options), roster)
+        for (name, files), graded in zip(roster, results, strict=True):
+            student, problems = _clean_id(name), list(graded.problems)
+            if id_counts[student.casefold()] > 1:
+                problems.append(f"duplicate ID ({str(files[0].path).partition('/')[0]})")
+            status = "; ".join(map(_clean_text, problems)) or "ok"
+            with book.lock:
+                if options.feedback:
+                    _write_feedback(options.feedback / student, graded.feedback)
+                row = book.add(student, graded.scores, status)
+            print(f"{student}: {row['total']} of {row['possible']} ({status})", file=sys.stderr)
+
+
+def _write_feedback(folder: Path, notebooks: dict[str, bytes]) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    for name, content in notebooks.items():
+        write_atomically(folder / name, content, back_up=True)
+
+
+def _grade_submission(
+    student: str, files: list[SubmittedFile], options: GradingOptions
+) -> _GradedSubmission:
+    with _READ_LOCK:
+        submission = Submission(files)
+        selected = {lesson: submission.select(lesson) for lesson in options.lessons}
+    scores: dict[str, float] = {}
+    feedback = {}
+    problems = ["too large"] if submission.is_too_large else []
+    if submission.unreadable:
+        problems.append(f"unreadable ({_join_names(submission.unreadable)})")
+    for lesson, submitted in selected.items():
+        report = _grade_lesson(student, lesson, submitted, options)
+        scores |= {key: report.scores.get(key, 0) for key in list_lesson_exercises(lesson)}
+        problems += [f"{number(lesson)}: {problem}" for problem in sorted(report.problems)]
+        if options.feedback:
+            feedback[lesson.name] = render_feedback(lesson, submitted, report)
+    return _GradedSubmission(scores, problems, feedback)
 
 
 def _grade_lesson(

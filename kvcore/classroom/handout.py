@@ -1,27 +1,164 @@
-"""Build the folder that students receive."""
+"""Build and update the folder that students receive."""
 
-from collections.abc import Sequence
+import json
+import re
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from kvcore.lessons import copy_lessons, number
+import msgspec
+
+from kvcore.classroom.leaks import find_answer
+from kvcore.lessons import (
+    COURSE,
+    HANDOUT_LIST,
+    HANDOUT_MARKER,
+    MANIFEST,
+    WORKFLOW,
+    hash_content,
+    is_handout,
+    lessons,
+    list_learner_files,
+    match_files,
+    number,
+    read_handout_list,
+    read_manifest,
+    remove_outputs,
+    write_atomically,
+)
 
 _WORKFLOW_TEMPLATE = Path(__file__).with_name("workflow.yml")
-_IGNORED_FILES = (".ipynb_checkpoints/", ".progress.json", "__pycache__/", "grades*.csv")
+_INSTALLED_PINS = Path(__file__).with_name("constraints.txt")
+_PINS = _INSTALLED_PINS if _INSTALLED_PINS.exists() else COURSE.parent / "scripts/constraints.txt"
+_IGNORED_FILES = b".ipynb_checkpoints/\n.progress.json\n__pycache__/\ngrades*.csv\n"
 
 
-def build_handout(folder: Path, graded_lessons: Sequence[Path]) -> None:
-    """Write all lessons without outputs, and a GitHub workflow that grades `graded_lessons`.
+class HandoutError(Exception):
+    """The course or the folder is not fit for a handout. Nothing was written."""
+
+
+def build_handout(folder: Path, graded_lessons: Sequence[Path], course: Path = COURSE) -> list[str]:
+    """Write or update the students' files, and a GitHub workflow that grades `graded_lessons`.
+
+    An update replaces or removes only the files that it wrote, and that nobody has edited since.
+    Without `graded_lessons`, the workflow grades the same lessons as before, or else all.
+
+    Returns:
+        Messages that name what an update changed or kept, and what was left out.
 
     Raises:
-        FileExistsError: The folder is not empty, so it could contain answers or outputs.
+        HandoutError: The folder has another use, a listed file is missing, or a notebook is
+            corrupt or contains an answer.
         OSError: The folder is not writable.
     """
-    if folder.exists() and any(folder.iterdir()):
-        raise FileExistsError(f"{folder} is not empty. Remove it or choose another folder.")
-    copy_lessons(folder)
-    options = " ".join(f"--lesson={number(lesson)}" for lesson in graded_lessons)
-    workflow = folder / ".github/workflows/classroom.yml"
-    workflow.parent.mkdir(parents=True)
-    template = _WORKFLOW_TEMPLATE.read_text("utf-8")
-    workflow.write_text(template.replace("LESSON_OPTIONS", options), "utf-8")
-    (folder / ".gitignore").write_text("\n".join(_IGNORED_FILES) + "\n", "utf-8")
+    _check_folder(folder, course)
+    _check_names(course)
+    files = {
+        path.relative_to(course).as_posix(): _read_for_students(path)
+        for path in list_learner_files(course)
+    }
+    files[WORKFLOW] = _render_workflow(folder / WORKFLOW, graded_lessons, course)
+    files[".github/constraints.txt"] = _PINS.read_bytes()
+    written_hashes = read_manifest(folder)
+    edited = _read_edited(folder, files, written_hashes)
+
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / HANDOUT_MARKER).write_bytes(b"`kvcore lab` never changes a folder with this file.\n")
+    if not (folder / ".gitignore").exists():
+        (folder / ".gitignore").write_bytes(_IGNORED_FILES)
+    changes = dict(_write_files(folder, files | edited, written_hashes))
+    hashes = {name: written_hashes.get(name, "") for name in edited}
+    hashes = {name: hash_content(content) for name, content in files.items()} | hashes
+    write_atomically(folder / MANIFEST, json.dumps(hashes, indent=1).encode())
+    advice = "kept, because it was edited in the handout. To discard that, delete it and run again."
+    changes = (changes if written_hashes else {}) | dict.fromkeys(edited, advice)
+    return [
+        *(f"{name}: {change}" for name, change in sorted(changes.items())),
+        f"Left out: {', '.join(_list_omitted(course, course, set(files)))}",
+        f"To include a file, list it in {course / HANDOUT_LIST}",
+    ]
+
+
+def _check_folder(folder: Path, course: Path) -> None:
+    if folder.resolve().is_relative_to(course):
+        raise HandoutError(f"Choose a folder outside {course}.")
+    is_new_repository = (folder / ".git").exists() and not any(folder.rglob("*.ipynb"))
+    if folder.exists() and any(folder.iterdir()) and not (is_handout(folder) or is_new_repository):
+        raise HandoutError(f"{folder} is neither empty nor a handout. Choose another folder.")
+
+
+def _check_names(course: Path) -> None:
+    for pattern in read_handout_list(course):
+        if not match_files(course, pattern):
+            raise HandoutError(
+                f"{course / HANDOUT_LIST}: {pattern!r} matches no file for students. Paths are "
+                "relative to that folder. Hidden files and kvcourse/, which has the solutions, "
+                "are never handed out."
+            )
+    by_number: dict[str, Path] = {}
+    for lesson in lessons(course):
+        if (other := by_number.setdefault(number(lesson), lesson)) != lesson:
+            raise HandoutError(
+                f"{other.name} and {lesson.name} have the same number, so one may be a private "
+                f"copy. Renumber it, or move it out of {course}."
+            )
+
+
+def _read_for_students(path: Path) -> bytes:
+    content = path.read_bytes()
+    if path.suffix != ".ipynb":
+        return content
+    try:
+        answer = find_answer(content)
+    except (ValueError, msgspec.DecodeError) as error:
+        raise HandoutError(f"{path} is not a valid notebook: {error}") from error
+    if answer:
+        raise HandoutError(f"{path}: {answer}. Remove the answer before you hand it out.")
+    return remove_outputs(content)
+
+
+def _render_workflow(previous: Path, graded_lessons: Sequence[Path], course: Path) -> bytes:
+    numbers = list(map(number, graded_lessons))
+    if not numbers and previous.exists():
+        earlier = re.findall(r"--lesson=(\w+)", previous.read_text("utf-8"))
+        numbers = [key for key in map(number, lessons(course)) if key in earlier]
+    options = "".join(f" --lesson={key}" for key in numbers)
+    return _WORKFLOW_TEMPLATE.read_text("utf-8").replace(" LESSON_OPTIONS", options).encode()
+
+
+def _read_edited(folder: Path, files: dict[str, bytes], hashes: dict[str, str]) -> dict[str, bytes]:
+    """Return the handout's files that match neither the course nor what was written before."""
+    edited = {}
+    for name in sorted({*files, *hashes}):
+        path = folder / name
+        if not path.resolve().is_relative_to(folder.resolve()):
+            raise HandoutError(f"{path} leads outside the handout.")
+        unedited_hashes = (hashes.get(name), hash_content(files.get(name, b"")))
+        if path.exists() and hash_content(path.read_bytes()) not in unedited_hashes:
+            edited[name] = _read_for_students(path)
+    return edited
+
+
+def _write_files(
+    folder: Path, files: dict[str, bytes], hashes: dict[str, str]
+) -> Iterator[tuple[str, str]]:
+    for name in hashes:
+        if name not in files and (folder / name).exists():
+            (folder / name).unlink()
+            yield name, "removed"
+    for name, content in files.items():
+        target = folder / name
+        is_new = not target.exists()
+        if is_new or target.read_bytes() != content:
+            target.parent.mkdir(parents=True, exist_ok=True)
+            write_atomically(target, content)
+            yield name, "added" if is_new else "updated"
+
+
+def _list_omitted(folder: Path, course: Path, included: set[str]) -> Iterator[str]:
+    """Yield the files that are not included, or their folder if none of its files is."""
+    for path in sorted(folder.iterdir()):
+        name = path.relative_to(course).as_posix()
+        if any(other.startswith(f"{name}/") for other in included):
+            yield from _list_omitted(path, course, included)
+        elif name not in included and not path.name.startswith((".", "__pycache__")):
+            yield f"{name}/" if path.is_dir() else name

@@ -19,7 +19,7 @@ import msgspec
 from kvcore.lab.checks.exercise import get
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.lab.saved_classes import CLASS_NAMES
-from kvcore.lessons import COURSE, list_learner_files, number
+from kvcore.lessons import COURSE, MANIFEST, hash_content, lessons, list_learner_files, number
 from kvcore.structs import FrozenStruct
 
 MAX_SUBMISSION_BYTES = 100_000_000
@@ -168,7 +168,7 @@ def _is_system_file(file: SubmittedFile) -> bool:
 
 
 def _is_hidden(name: str) -> bool:
-    return name.startswith(".") or bool(_SYSTEM_FILE.match(name))
+    return (name.startswith(".") and name != MANIFEST) or bool(_SYSTEM_FILE.match(name))
 
 
 def _list_members(archive: zipfile.ZipFile, prefix: PurePosixPath) -> Iterator[SubmittedFile]:
@@ -190,6 +190,8 @@ class Submission:
     def __init__(self, files: Iterable[SubmittedFile]) -> None:
         self.unreadable: list[str] = []
         self._notebooks: list[tuple[PurePosixPath, list[SubmittedCell]]] = []
+        self._notebook_hashes: dict[PurePosixPath, str] = {}
+        self._copied_hashes: set[str] = set()  # of the notebooks as the student received them
         self._modules: list[tuple[PurePosixPath, str]] = []
         self._bytes_left, self._files_left = MAX_SUBMISSION_BYTES, _MAX_FILES
         self._characters_left = _MAX_SOURCE_CHARACTERS
@@ -208,7 +210,11 @@ class Submission:
             if self.is_too_large:
                 return
             suffix = file.path.suffix.lower()
-            if file.open and suffix in (".ipynb", ".py", ".zip") and depth <= _MAX_ARCHIVE_DEPTH:
+            if file.path.name == MANIFEST:
+                self._add_manifest(file)
+            elif suffix not in (".ipynb", ".py") and _is_handed_out(file.path.name):
+                continue
+            elif file.open and suffix in (".ipynb", ".py", ".zip") and depth <= _MAX_ARCHIVE_DEPTH:
                 try:
                     with file.open() as stream:
                         self._add_file(file.path, stream.read(self._bytes_left + 1), depth)
@@ -216,6 +222,13 @@ class Submission:
                     self.unreadable.append(str(file.path))
             elif suffix == ".ipynb" or file.path.name not in _read_course():
                 self.unreadable.append(str(file.path))
+
+    def _add_manifest(self, file: SubmittedFile) -> None:
+        if file.open:
+            with suppress(*_READ_ERRORS), file.open() as stream:  # it only helps to choose a copy
+                self._bytes_left -= len(content := stream.read(self._bytes_left + 1))
+                hashes = msgspec.json.decode(content, type=dict[str, str])
+                self._copied_hashes.update(hashes.values())
 
     def _add_file(self, path: PurePosixPath, content: bytes, depth: int) -> None:
         self._bytes_left -= len(content)
@@ -230,6 +243,7 @@ class Submission:
         else:
             cells = parse_cells(content)
             if self._accept_source(sum(len(cell.source) + 1 for cell in cells)):
+                self._notebook_hashes[path] = hash_content(content)
                 self._notebooks.append((path, cells))
 
     def _accept_source(self, characters: int) -> bool:
@@ -237,11 +251,19 @@ class Submission:
         return not self.is_too_large
 
     def select(self, lesson: Path) -> SubmittedLesson:
-        """Choose among the notebooks whose names contain the lesson's, preferring edited ones."""
-        original = set(parse_cells(lesson.read_bytes()))
+        """Choose among the notebooks whose names contain the lesson's, preferring answered ones.
+
+        A student on a hub has the image's copies, and perhaps a handout with other versions.
+        """
+        original, names = set(parse_cells(lesson.read_bytes())), _collect_answer_names(lesson)
         path, cells = min(
             ((path, cells) for path, cells in self._notebooks if lesson.stem in path.name),
             key=lambda it: (
+                self._is_as_received(it[0]),
+                not any(
+                    cell.is_code and names & _split_words(cell.source)
+                    for cell in set(it[1]) - original
+                ),
                 original.issuperset(it[1]),
                 it[0].name != lesson.name,
                 len(it[0].parts),
@@ -258,22 +280,30 @@ class Submission:
         seen = {*sources, *(modules[name] for name in imported)}
         return SubmittedLesson(cells, modules, imported, self._find_unused(lesson, seen))
 
+    def _is_as_received(self, notebook: PurePosixPath) -> bool:
+        return self._notebook_hashes[notebook] in self._copied_hashes
+
     def _find_unused(self, lesson: Path, seen: set[str]) -> list[str]:
-        ids, course = list_lesson_exercises(lesson), _read_course()
-        names = {*ids, *(name for key in ids for name in get(key).names)}
-        known = seen.union(*course.values())
-        others = [name.partition(".")[0] for name in course if re.match(r"\d|build_|extra_", name)]
-        others.remove(lesson.stem)
+        names, known = _collect_answer_names(lesson), seen.union(*_read_course().values())
+        others = [other.stem for other in lessons() if other != lesson]
         # The builds save copies of the answers, which count only if the notebook imports them.
         files = [(path, [text]) for path, text in self._modules if path.name not in CLASS_NAMES]
         for path, cells in self._notebooks:
-            if not any(stem in path.name for stem in others):
+            if not self._is_as_received(path) and not any(stem in path.name for stem in others):
                 files.append((path, [cell.source for cell in cells if cell.is_code]))
         return [
             str(path)
             for path, sources in files
             if any(source not in known and names & _split_words(source) for source in sources)
         ]
+
+
+def _collect_answer_names(lesson: Path) -> set[str]:
+    return {name for key in list_lesson_exercises(lesson) for name in (key, *get(key).names)}
+
+
+def _is_handed_out(name: str) -> bool:
+    return name in _read_course() or name in ("README.md", "LICENSE")  # of a handout's repository
 
 
 @cache

@@ -21,7 +21,7 @@ jobs:
       - name: Install kvcore
         env:
           KVCORE_SOURCE: ${{ vars.KVCORE_SOURCE }}
-        run: pip install "kvcore[course,grading] @ ${KVCORE_SOURCE:?ask your instructor to set this variable}"
+        run: pip install -c .github/constraints.txt "kvcore[course,grading] @ ${KVCORE_SOURCE:?ask your instructor to set this variable}"
       - name: Grade
         run: |
           kvcore grade . --student "$GITHUB_ACTOR" LESSON_OPTIONS

@@ -1,5 +1,6 @@
 """`kvcore handout` and `kvcore grade`: the commands for instructors."""
 
+import os
 from contextlib import ExitStack, closing
 from functools import partial
 from importlib.util import find_spec
@@ -9,7 +10,6 @@ from zipfile import BadZipFile
 
 import typer
 
-from kvcore.classroom.handout import build_handout
 from kvcore.lessons import UnknownLessonError, find_lesson, lessons
 
 _Submissions = Annotated[
@@ -43,15 +43,23 @@ _SharedBuilds = Annotated[
 
 
 def write_handout(
-    folder: Annotated[Path, typer.Argument(metavar="DIR", help="A new or empty folder.")],
+    folder: Annotated[
+        Path, typer.Argument(metavar="DIR", help="A new folder, or a handout to update.")
+    ],
     lesson_numbers: _Lessons = None,
 ) -> None:
-    """Write the lessons without outputs, and a GitHub Classroom workflow that grades them."""
+    """Write the lessons without outputs, and a GitHub Classroom workflow that grades them.
+
+    Other files are included only if `course/handout.txt` lists them. An update keeps the folder's
+    Git history, and every file that you added or edited there.
+    """
+    from kvcore.classroom.handout import HandoutError, build_handout
+
     try:
-        build_handout(folder, _select_lessons(lesson_numbers))
-    except OSError as error:
+        messages = build_handout(folder, _select_lessons(lesson_numbers))
+    except (OSError, HandoutError) as error:
         _fail("handout", str(error))
-    typer.echo(f"The handout is in {folder.resolve()}")
+    typer.echo("\n".join([*messages, f"The handout is in {folder.resolve()}"]))
 
 
 def grade_class(
@@ -61,6 +69,7 @@ def grade_class(
     image: _Image = None,
     seeds: _Seeds = None,
     time_limit: Annotated[int, typer.Option(min=5, help="Seconds per notebook.")] = 600,
+    jobs: Annotated[int, typer.Option(min=1, help="Students to grade at the same time.")] = 1,
     output: _Output = "grades.csv",
     feedback: _Feedback = None,
     student: _Student = None,
@@ -71,8 +80,8 @@ def grade_class(
     Without --image, this runs the students' code with your permissions. Each exercise is worth one
     point. Review every row whose status is not ok. A later run keeps the other rows and a backup.
     """
-    selected = _select_lessons(lesson_numbers)
-    if not all(map(find_spec, ("nbgrader", "anywidget", "pandas"))):
+    selected = _select_lessons(lesson_numbers) or lessons()
+    if not all(map(find_spec, ("nbgrader", "filelock", "anywidget", "pandas"))):
         _fail("grade", "Install the extras first: pip install '.[course,grading]' in a checkout.")
     from kvcore.classroom.gradebook import Gradebook, GradebookError, GradingOptions, write_grades
     from kvcore.classroom.runners import run_in_container, run_in_process
@@ -95,9 +104,18 @@ def grade_class(
             options = GradingOptions(
                 selected, seeds or [], time_limit, shared_builds, feedback, run or run_in_process
             )
-            write_grades(roster, options, Gradebook(file, selected))
+            write_grades(roster, options, Gradebook(file, selected), _limit_jobs(jobs))
     except (OSError, BadZipFile, GradebookError) as error:
         _fail("grade", str(error))
+
+
+def _limit_jobs(jobs: int) -> int:
+    """Allow one job per core, since waiting for a core would count toward the time limits."""
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
+    if cores and jobs > cores:
+        typer.echo(f"Using --jobs {cores}, one per core, so that no answer times out.", err=True)
+        return cores
+    return jobs
 
 
 def _connect(image: str, stack: ExitStack) -> Any:
@@ -117,7 +135,7 @@ def _connect(image: str, stack: ExitStack) -> Any:
 
 def _select_lessons(lesson_numbers: list[str] | None) -> list[Path]:
     try:
-        return sorted({find_lesson(number) for number in lesson_numbers or ()}) or lessons()
+        return sorted({find_lesson(number) for number in lesson_numbers or ()})
     except UnknownLessonError as error:
         raise typer.BadParameter(str(error), param_hint="--lesson") from None
 

@@ -1,21 +1,26 @@
-"""The handout, the layouts of submissions, and the gradebook. These tests need no kernel."""
+"""The layouts of submissions, and the gradebook. These tests need no kernel."""
 
 import csv
 import io
 import json
+import os
+import threading
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-import yaml
 
 from kvcore.classroom import runners, submissions
+from kvcore.classroom.gradebook import Gradebook
 from kvcore.classroom.submissions import Submission, list_files
 from kvcore.cli.app import app
-from kvcore.lessons import copy_lessons, find_lesson, lessons, locate
+from kvcore.lessons import copy_lessons, find_lesson
+from tests.support.lesson_files import require_lesson
+from tests.support.wait import HANG_S
 
 NAME = "build_1_store.ipynb"
-BLANK = find_lesson("b1").read_bytes()
+BLANK = require_lesson("b1").read_bytes()
 SOLVED = json.dumps({"cells": [{"cell_type": "code", "source": ["from mine import Store"]}]})
 DRAFT = SOLVED.replace("mine", "draft")
 
@@ -52,17 +57,6 @@ def grade(path="class", *options):
 
 
 WORK = pack({NAME: SOLVED, "progress.json": "{}"})
-
-
-def test_handout_has_no_outputs_and_grades_the_chosen_lessons(tmp_path):
-    assert app(["handout", str(tmp_path), "--lesson=3", "--lesson=b1"]) == 0
-    for lesson in lessons():
-        cells = json.loads((tmp_path / locate(lesson)).read_bytes())["cells"]
-        assert not any(cell.get("outputs") for cell in cells)
-    workflow = yaml.safe_load((tmp_path / ".github/workflows/classroom.yml").read_text())
-    commands = [step.get("run", "") for step in workflow["jobs"]["grade"]["steps"]]
-    assert any("--lesson=03 --lesson=b1\n" in command for command in commands)
-    assert app(["handout", str(tmp_path)]) == 1
 
 
 @pytest.mark.parametrize("separator", ["/", "\\"])
@@ -123,6 +117,45 @@ def test_whole_course_folder_is_ok():
     others |= dict.fromkeys(["my_store.py", "my_store.old-1.py", "my_log.py"], "class Store: pass")
     write({NAME: SOLVED, "work.zip": WORK, **others}, "class/ada")
     assert grade() == [("ada", "2", "ok")]
+
+
+@pytest.mark.parametrize("is_touched", [False, True])
+def test_pulled_handout_counts_although_the_outer_copy_is_another_version(is_touched):
+    write({NAME: DRAFT}, "image")
+    copy_lessons(Path("class/ada"), Path("image"))
+    if is_touched:
+        write({NAME: SOLVED.replace("from mine import Store", "1 + 1")}, "class/ada")
+    write({NAME: SOLVED, "README.md": "Welcome"}, "class/ada/handout")
+    assert grade() == [("ada", "2", "ok")]
+
+
+def test_parallel_jobs_write_the_same_file_even_if_they_finish_out_of_order(monkeypatch):
+    write({f"ada/{NAME}": DRAFT, "bob.zip": WORK, f"bob/{NAME}": BLANK, "zoe.zip": WORK})
+    expected = grade()
+    Path("grades.csv").unlink()
+    run, last_has_started = runners.run_in_process, threading.Event()
+
+    def delay_first(job):
+        if job.student == "zoe":
+            last_has_started.set()
+        assert job.student != "ada" or last_has_started.wait(HANG_S)
+        return run(job)
+
+    monkeypatch.setattr(runners, "run_in_process", delay_first)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1}, raising=False)
+    assert grade("class", "--jobs=2") == expected
+
+
+def test_concurrent_graders_keep_each_others_rows(tmp_path):
+    books = {name: Gradebook(tmp_path / "grades.csv", [find_lesson("b1")]) for name in "abc"}
+
+    def add_rows(name):
+        return [books[name].add(f"{name}{n:02}", {"b1a": 1}, "ok") for n in range(30)]
+
+    with ThreadPoolExecutor() as pool:
+        added = [row for rows in pool.map(add_rows, books) for row in rows]
+    with open("grades.csv", encoding="utf-8") as file:
+        assert sorted(csv.DictReader(file), key=lambda row: row["student"]) == added
 
 
 @pytest.mark.parametrize("path", ["download.zip", "zipped", "unzipped", "nested"])

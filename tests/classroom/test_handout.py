@@ -1,0 +1,138 @@
+"""`kvcore handout` publishes an instructor's course, and nothing else."""
+
+import json
+import shutil
+
+import nbformat
+import pytest
+import yaml
+from nbformat.v4 import new_code_cell, new_notebook, new_output
+
+from kvcore.classroom.handout import HandoutError, build_handout
+from kvcore.cli.app import app
+from kvcore.lab.checks.answers import right_answers
+from kvcore.lessons import HANDOUT_MARKER, WORKFLOW, find_lesson, lessons, locate
+
+FIRST, ADDED = find_lesson("00").name, "19_sharding.ipynb"
+
+
+def make_notebook(source, *tags):
+    outputs = [new_output("stream", text="SECRET")]
+    cell = new_code_cell(source, id="a", outputs=outputs, metadata={"tags": list(tags)})
+    return nbformat.writes(new_notebook(cells=[cell], metadata={"widgets": {"state": "SECRET"}}))
+
+
+def write(folder, files):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text, "utf-8")
+
+
+def read(folder):
+    paths = [path for path in folder.rglob("*") if path.is_file()]
+    return {path.relative_to(folder).as_posix(): path.read_text("utf-8") for path in paths}
+
+
+@pytest.fixture
+def course(tmp_path):
+    private = ["grades.csv", "kvcourse/solution.py", "images/.env", "notes/exam.md"]
+    files = dict.fromkeys([FIRST, ADDED, "homework.ipynb"], make_notebook("# Due on Friday"))
+    files |= {"images/ring.svg": "<svg/>", "handout.txt": "# ours\nhome*.ipynb\n\nimages\n"}
+    write(tmp_path / "course", files | dict.fromkeys(private, "SECRET"))
+    return tmp_path / "course"
+
+
+@pytest.fixture
+def handout(course, tmp_path):
+    build_handout(tmp_path / "handout", [course / FIRST], course)
+    return tmp_path / "handout"
+
+
+def test_has_no_outputs_and_grades_the_chosen_lessons(tmp_path):
+    assert app(["handout", str(tmp_path), "--lesson=3", "--lesson=b1"]) == 0
+    for lesson in lessons():
+        cells = json.loads((tmp_path / locate(lesson)).read_bytes())["cells"]
+        assert not any(cell.get("outputs") for cell in cells)
+    workflow = yaml.safe_load((tmp_path / WORKFLOW).read_text())
+    commands = "".join(step.get("run", "") for step in workflow["jobs"]["grade"]["steps"])
+    assert "--lesson=03 --lesson=b1\n" in commands
+    assert "pip install -c .github/constraints.txt" in commands
+
+
+def test_has_lessons_and_listed_files_and_names_the_rest(course, handout):
+    files = read(handout)
+    visible = {name for name in files if not name.startswith(".")}
+    assert visible == {FIRST, ADDED, "homework.ipynb", "images/ring.svg"}
+    assert "SECRET" not in str(files)
+    messages = build_handout(handout, [], course)
+    assert messages[0] == "Left out: grades.csv, handout.txt, kvcourse/, notes/"
+    assert read(handout) == files
+
+
+@pytest.mark.parametrize("is_from_0_2_0", [False, True])
+def test_lab_never_reverts_it(handout, capsys, is_from_0_2_0):
+    if is_from_0_2_0:
+        (handout / HANDOUT_MARKER).unlink()
+    before = read(handout)
+    assert app(["lab", str(handout), "--copy-only"]) == 0
+    assert app(["lab", str(handout), "--fresh", "00"]) == 1
+    assert "its own version" in capsys.readouterr().err
+    assert read(handout) == before
+
+
+def test_fresh_restores_a_lesson_that_the_instructor_did_not_change(course, handout):
+    shutil.copy(find_lesson("00"), course)
+    build_handout(handout, [], course)
+    before = read(handout)
+    (handout / FIRST).unlink()
+    assert app(["lab", str(handout), "--fresh", "00"]) == 0
+    assert read(handout) == before
+
+
+def test_update_changes_only_its_own_unedited_files(course, handout):
+    own = dict.fromkeys([".git/HEAD", ".gitignore", "README.md", "images/ring.svg", WORKFLOW], "x")
+    write(handout, own | {"homework.ipynb": make_notebook("# Edited here")})
+    write(course, dict.fromkeys([FIRST, "20_new.ipynb"], make_notebook("# Due on Monday")))
+    write(course, {"handout.txt": "homework.ipynb"})
+    (course / ADDED).unlink()
+    for changes in ([f"{ADDED}: removed", f"{FIRST}: updated", "20_new.ipynb: added"], []):
+        messages = [text.partition(",")[0] for text in build_handout(handout, [], course)]
+        kept = [f"{name}: kept" for name in (WORKFLOW, "homework.ipynb", "images/ring.svg")]
+        assert messages[:-2] == sorted([*changes, *kept])
+    files = read(handout)
+    assert own.items() <= files.items()
+    assert ADDED not in files
+    assert "Monday" in files[FIRST]
+    assert "Edited here" in files["homework.ipynb"]
+    assert "SECRET" not in str(files)
+
+
+@pytest.mark.parametrize(
+    ("files", "message"),
+    [
+        *[
+            ({"handout.txt": pattern}, "matches no file")
+            for pattern in ("typo.png", "kvcourse", "../handout/*", "/etc/*", "images/.env", ".")
+        ],
+        ({"00_answers.ipynb": make_notebook("")}, "same number"),
+        ({ADDED: "<<<<<<< HEAD\n" + make_notebook("")}, "not a valid notebook"),
+        ({ADDED: make_notebook("answer = 42  # was ...", "exercise")}, "cell 1 is tagged"),
+        ({"homework.ipynb": make_notebook(right_answers("00a")[0].source)}, "solution of 00a"),
+        ({"../handout/.copied.json": '{"../course/grades.csv": ""}'}, "outside the handout"),
+    ],
+)
+def test_refuses_before_it_writes_anything(course, handout, files, message):
+    write(course, {FIRST: make_notebook("# changed"), **files})
+    before = read(handout)
+    with pytest.raises(HandoutError, match=message):
+        build_handout(handout, [], course)
+    assert read(handout) == before
+
+
+def test_accepts_a_new_repository_but_not_a_learners_folder(course, tmp_path):
+    write(tmp_path, dict.fromkeys(["new/.git/HEAD", "work/.git/HEAD", f"work/{FIRST}"], "mine"))
+    build_handout(tmp_path / "new", [], course)
+    assert (tmp_path / "new" / FIRST).exists()
+    for folder in (tmp_path / "work", course / "handout"):
+        with pytest.raises(HandoutError, match="Choose a"):
+            build_handout(folder, [], course)
