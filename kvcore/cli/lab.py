@@ -6,16 +6,21 @@ from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Annotated, NoReturn
+from urllib.parse import quote
 
 import typer
 
 from kvcore.lessons import (
     COURSE,
+    HANDOUT_MARKER,
     START_PAGE,
     UnknownLessonError,
     copy_lessons,
     find_lesson,
+    hash_content,
+    is_handout,
     locate,
+    read_manifest,
     reset_lesson,
 )
 from kvcore.portable import replace_process
@@ -48,18 +53,27 @@ def open_lab(
     copy_only: Annotated[
         bool, typer.Option("--copy-only", help="Copy the lessons and exit.")
     ] = False,
+    hub: Annotated[
+        bool, typer.Option("--hub", help="Run as a student's server. JupyterHub starts this.")
+    ] = False,
 ) -> None:
     """Copy the lessons to your own folder and open them in JupyterLab.
 
     DIR defaults to `~/kvcore-course`. Your edits are never overwritten: if a lesson that you edited
-    has an update, it is saved beside your copy as `NAME.new.ipynb`.
+    has an update, it is saved beside your copy as `NAME.new.ipynb`. A handout is opened as it is.
 
     Other options go after DIR and are passed to JupyterLab: `kvcore lab work --port 9999`.
     """
     options = list(arguments or ())
     directory = options.pop(0) if options and not options[0].startswith("-") else None
     folder = Path(directory or _DEFAULT_FOLDER).expanduser()
-    if edit is not None:
+    if hub:
+        if edit is not None or fresh is not None or copy_only:
+            _fail("--hub cannot be combined with --edit, --fresh or --copy-only.")
+        _require_hub()
+        _prepare_folder(folder)
+        _start_hub_server(folder.resolve(), options)
+    elif edit is not None:
         if directory or fresh is not None or copy_only:
             _fail("--edit cannot be combined with DIR, --fresh or --copy-only.")
         _require_course_extra()
@@ -94,6 +108,27 @@ def _require_course_extra() -> None:
         )
 
 
+def _require_hub() -> None:
+    if "JUPYTERHUB_SERVICE_URL" not in os.environ:
+        _fail("--hub is the command for JupyterHub's spawner. See docs/hosting.md.")
+    if find_spec("jupyterhub") is None:
+        _fail('--hub needs the `hub` extra: pip install ".[course,hub]" in a checkout.')
+    _require_course_extra()
+
+
+def _reset_copy(lesson: Path, folder: Path) -> None:
+    copied_hash = read_manifest(folder).get(locate(lesson))
+    if is_handout(folder) and copied_hash != hash_content(lesson.read_bytes()):
+        _fail(
+            f"This handout has its own version of {lesson.name}. To start over, rename your copy, "
+            "and get the notebook from your instructor's repository, link or download again."
+        )
+    backup = reset_lesson(lesson, folder)
+    typer.echo(
+        f"Reset {lesson.name}." + (f" Your previous copy is {backup.name}." if backup else "")
+    )
+
+
 def _prepare_folder(folder: Path, reset: Path | None = None) -> None:
     if folder.resolve() == COURSE:
         _fail(f"{folder} holds the original lessons. Choose another folder, or use --edit.")
@@ -101,10 +136,9 @@ def _prepare_folder(folder: Path, reset: Path | None = None) -> None:
         for message in copy_lessons(folder):
             typer.echo(message)
         if reset is not None:
-            backup = reset_lesson(reset, folder)
-            typer.echo(f"Reset {reset.name}. Your previous copy is {backup.name}.")
+            _reset_copy(reset, folder)
     except OSError as error:
-        if reset is not None or not (folder / START_PAGE).exists():
+        if reset is not None or not os.access(folder / START_PAGE, os.R_OK):
             _fail(
                 f"Cannot copy the lessons to {folder}: {error.strerror}. "
                 "Choose a writable folder with `kvcore lab DIR` or `make lab WORK=DIR`."
@@ -128,10 +162,25 @@ def _start_jupyterlab(folder: Path, notebook: str, options: list[str]) -> None:
     if hasattr(os, "geteuid") and os.geteuid() == 0:
         command.append("--allow-root")
         typer.echo("Warning: you are root, so every notebook runs as root. A normal user is safer.")
+    _run_server(command, folder, options)
+
+
+def _start_hub_server(folder: Path, options: list[str]) -> None:
+    # nbgitpuller clones below the root folder. A student who has pulled a handout returns to it.
+    handouts = [marker.parent.name for marker in folder.glob(f"*/{HANDOUT_MARKER}")]
+    start_page = f"{quote(handouts[0])}/{START_PAGE}" if len(handouts) == 1 else START_PAGE
+    os.environ["JUPYTERHUB_ROOT_DIR"] = str(folder)
+    os.environ.setdefault("JUPYTERHUB_DEFAULT_URL", f"/lab/tree/{start_page}")
+    os.environ.setdefault("KVCOURSE_STUDENT", os.environ.get("JUPYTERHUB_USER", ""))
+    os.environ.setdefault("NBGITPULLER_APP", "lab")
+    _run_server([sys.executable, "-P", "-m", "jupyterhub.singleuser"], folder, options)
+
+
+def _run_server(command: list[str], folder: Path, options: list[str]) -> None:
     if os.name == "posix" and not sys.stdout.isatty():
         # Jupyter would then open login shells, which reset PATH and so lose `kvcore`.
         shell = os.environ.get("SHELL") or "sh"
-        command.append(f"--ServerApp.terminado_settings=shell_command={shell}")
+        command = [*command, f"--ServerApp.terminado_settings=shell_command={shell}"]
     os.chdir(folder)
     replace_process([*command, *options], _build_environment())
 
@@ -153,7 +202,7 @@ def _build_environment() -> dict[str, str]:
     environment = dict(os.environ)
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # cached bytecode makes kernels start faster
     first_entries = {
-        # Among other settings, this disables the extensions that the grading extra installs.
+        # Among other settings, this encrypts kernels and disables the grading extra's extensions.
         "JUPYTER_CONFIG_PATH": COURSE / "jupyter",
         # The course's kernelspec overrides any `python3` kernelspec of the user's. It puts the
         # notebook's folder last on the module path, where it cannot shadow an installed module.

@@ -8,6 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from traitlets.config import PyFileConfigLoader
 
 from kvcore.cli.app import app
 from kvcore.lessons import COURSE
@@ -95,6 +96,8 @@ def test_only_root_gets_allow_root(launch, monkeypatch, capsys, user_id):
         (["--fresh", ""], "00, 01"),
         (["--edit", "start"], "00, 01"),
         (["--edit", "01", "--fresh", "01"], "--fresh"),
+        (["--hub"], "spawner"),
+        (["--hub", "--copy-only"], "combined"),
         (["one", "two", "--copy-only"], "two"),
     ],
 )
@@ -102,6 +105,45 @@ def test_bad_arguments_are_rejected(launch, tmp_path, capsys, arguments, advice)
     assert app(["lab", *arguments]) == 1
     assert advice in capsys.readouterr().err
     assert (launch.command, list(tmp_path.iterdir())) == (None, [])
+
+
+def test_hub_server_opens_the_pulled_handout_as_the_student(launch, tmp_path, monkeypatch):
+    variables = {"JUPYTERHUB_SERVICE_URL": "http://127.0.0.1:1", "JUPYTERHUB_USER": "ada"}
+    monkeypatch.setattr(os, "environ", os.environ | variables)
+    monkeypatch.setattr("kvcore.cli.lab.find_spec", lambda name: name)
+    (tmp_path / "kvcore-course/week 1").mkdir(parents=True)
+    (tmp_path / "kvcore-course/week 1/.handout").touch()
+    assert app(["lab", "--hub", "--debug"]) == 0
+    assert (launch.command[3], launch.command[-1]) == ("jupyterhub.singleuser", "--debug")
+    assert launch.environment["JUPYTERHUB_ROOT_DIR"] == str(tmp_path / "kvcore-course")
+    assert launch.environment["JUPYTERHUB_DEFAULT_URL"] == "/lab/tree/week%201/index.ipynb"
+    assert launch.environment["KVCOURSE_STUDENT"] == "ada"
+
+
+def load_kernel_settings():
+    loader = PyFileConfigLoader("jupyter_server_config.py", str(COURSE / "jupyter"))
+    return loader.load_config().MappingKernelManager
+
+
+def test_only_a_hub_culls_kernels(monkeypatch):
+    assert "cull_idle_timeout" not in load_kernel_settings()
+    monkeypatch.setenv("JUPYTERHUB_SERVICE_URL", "http://127.0.0.1:1")
+    settings = load_kernel_settings()
+    assert (settings.cull_idle_timeout, settings.cull_connected) == (3600, True)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("zmq.has", lambda _: False),
+        ("ipykernel.version_info", (7, 2, 0)),
+        ("jupyter_client.version_info", (8, 9, 0)),
+        ("jupyter_server.services.kernels.kernelmanager.MappingKernelManager", object),
+    ],
+)
+def test_encryption_is_off_if_a_package_lacks_it(monkeypatch, name, value):
+    monkeypatch.setattr(name, value)
+    assert "transport_encryption" not in load_kernel_settings()
 
 
 def test_missing_course_extra_is_reported(launch, monkeypatch, capsys):
