@@ -1,7 +1,9 @@
 """Check that this machine is ready for the course."""
 
 from kvcore.doctor import NOTEBOOK_CHECKS, Finding
+from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
+from kvcore.lessons import HANDOUT_LIST
 from kvcore.viz.figure import has_widgets
 
 
@@ -17,6 +19,10 @@ def preflight() -> None:
     if not has_widgets():
         advice = "unavailable here, so the player shows a still image"
         findings.append(Finding("WARN", "widgets", advice))
+    is_validation = progress_file.path() is None  # nbval runs the originals, and saves nothing
+    if (progress_file.NOTEBOOK_FOLDER / HANDOUT_LIST).exists() and not is_validation:
+        advice = "these are the originals, which show all results; `kvcore lab` opens your copies"
+        findings.append(Finding("WARN", "lessons", advice))
     for finding in findings:
         if finding.verdict != "PASS":
             print_message(str(finding))

@@ -1,7 +1,8 @@
 """`preflight` is silent about everything that works."""
 
 from kvcore import doctor
-from kvcore.lab import preflight, preflight_check
+from kvcore.lab import preflight, preflight_check, progress_file
+from kvcore.lessons import COURSE
 
 
 def test_prints_one_line_or_else_the_problems(monkeypatch, capsys):
@@ -16,3 +17,11 @@ def test_prints_one_line_or_else_the_problems(monkeypatch, capsys):
     problem, advice = capsys.readouterr().out.splitlines()
     assert problem.startswith("FAIL  no-such-package")
     assert advice == "Fix the lines marked FAIL first."
+
+
+def test_warns_a_learner_who_opens_the_originals(monkeypatch, capsys, tmp_path):
+    monkeypatch.setenv("KVCOURSE_PROGRESS", str(tmp_path / "progress.json"))
+    for folder in (COURSE, tmp_path):
+        monkeypatch.setattr(progress_file, "NOTEBOOK_FOLDER", folder)
+        preflight()
+        assert ("the originals" in capsys.readouterr().out) == (folder == COURSE)
