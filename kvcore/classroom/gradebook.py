@@ -172,7 +172,8 @@ def _grade_submission(
 ) -> _GradedSubmission:
     with _READ_LOCK:
         submission = Submission(files)
-        selected = {lesson: submission.select(lesson) for lesson in options.lessons}
+        with_exercises = filter(list_lesson_exercises, options.lessons)
+        selected = {lesson: submission.select(lesson) for lesson in with_exercises}
     scores: dict[str, float] = {}
     feedback = {}
     problems = ["too large"] if submission.is_too_large else []
@@ -216,4 +217,4 @@ def _clean_text(text: str) -> str:
 
 def _clean_id(name: str) -> str:
     """Return an ID that is harmless in a spreadsheet and as the name of a folder."""
-    return re.sub(r'^\W|[\x00-\x1f=;"/\\:*?<>|]|[. ]$', "_", name[:60]) or "_"
+    return re.sub(r'^\W|[\x00-\x1f\x7f-\x9f=;"/\\:*?<>|]|[. ]$', "_", name[:60]) or "_"

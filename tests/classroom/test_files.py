@@ -146,6 +146,11 @@ def test_parallel_jobs_write_the_same_file_even_if_they_finish_out_of_order(monk
     assert grade("class", "--jobs=2") == expected
 
 
+def test_lesson_without_exercises_adds_no_status():
+    write({"ada.zip": WORK})
+    assert grade("class", "--lesson=playground") == [("ada", "2", "ok")]
+
+
 def test_concurrent_graders_keep_each_others_rows(tmp_path):
     books = {name: Gradebook(tmp_path / "grades.csv", [find_lesson("b1")]) for name in "abc"}
 

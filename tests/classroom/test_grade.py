@@ -10,14 +10,15 @@ import nbformat
 import psutil
 import pytest
 
-from kvcore.classroom.submissions import parse_cells
+from kvcore.classroom.submissions import list_lesson_exercises, parse_cells
 from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
 from tests.support.grading import solve
+from tests.support.lesson_files import require_lesson
 from tests.support.wait import eventually
 
-LESSON = find_lesson("b1")
+LESSON = require_lesson("b1")
 ENDLESS_LOOP = "while True: print('x' * 100)"
 LOOPING_STORE = """
 class Store:
@@ -78,7 +79,7 @@ def test_grades_mixed_class():
     shutil.make_archive(str(folder), "zip", folder)
     shutil.rmtree(folder)
 
-    rows = grade_class("--seed=1234", "--feedback=feedback")
+    rows = grade_class("--seed=1234", "--feedback=feedback", "--jobs=2")
 
     assert {name: (row["b1a"], row["b1b"], row["status"]) for name, row in rows.items()} == {
         "blank": ("0", "0", "b1: no answers"),
@@ -177,7 +178,7 @@ def has_exited(pid):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("lesson", lessons(), ids=number)
+@pytest.mark.parametrize("lesson", list(filter(list_lesson_exercises, lessons())), ids=number)
 def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
     monkeypatch.setenv("KVCOURSE_TIMEOUT_FACTOR", "10")
     solved = read_solved_cells(lesson)
