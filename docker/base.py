@@ -29,6 +29,7 @@ _UTILITIES = ("sh", "cat", "env", "install", "ls", "mkdir", "rm", "uname")
 # Besides libc, a manylinux wheel may expect these on any system (PEP 600).
 _LIBRARIES = ("dl", "gcc_s", "m", "pthread", "resolv", "rt", "stdc++", "util", "z")
 _SKIPPED = ("__pycache__", "test", "idlelib", "tkinter", "site-packages", "*.a", "_tkinter*")
+_CERTIFICATES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
 _VENV = "/opt/venv"
 _SETTINGS = [f"ENV PATH={_VENV}/bin:/bin LANG=C.UTF-8 PIP_NO_INDEX=1 PIP_FIND_LINKS=/opt/wheels"]
 
@@ -63,6 +64,16 @@ def _add_pip(root: Path, extras: Sequence[str]) -> None:
     (venv / "bin/pip").write_text('#!/bin/sh\nexec python -m pip "$@"\n', "utf-8")
 
 
+def _add_git(root: Path) -> None:
+    """Copy what nbgitpuller needs to clone over HTTPS."""
+    helpers = Path(_run("git", "--exec-path").strip())
+    programs = [helpers / name for name in ("git", "git-remote-http", "git-remote-https")]
+    libraries = {library for program in programs for library in list_libraries(str(program))}
+    for path in filter(os.path.exists, [*programs, *libraries, *_CERTIFICATES]):
+        _copy_file(path, root / os.path.normpath(path).lstrip("/"))
+    (root / "bin/git").symlink_to(helpers / "git")
+
+
 def _run(*command: str | Path) -> str:
     return subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
 
@@ -88,6 +99,8 @@ def build(tag: str, extras: Sequence[str]) -> None:
             _copy_file(path, root / os.path.normpath(path).lstrip("/"))
         for name in _UTILITIES:
             _copy_file(shutil.which(name), root / "bin" / name)
+        if "hub" in extras:
+            _add_git(root)
         with tarfile.open(archive, "w") as tar:
             tar.add(root, ".", filter=_make_public)
         repository, _, name = tag.partition(":")
