@@ -121,7 +121,7 @@ LESSONS = {
     ),
     "07": Lesson((*_predictions("07", "after", "leader"), Rerun())),
     "08": Lesson(_predictions("08", "depth", "gone", "expiry")),
-    "09": Lesson(_predictions("09", "first", "skip")),
+    "09": Lesson(_predictions("09", "first", "skip", "silent")),
     "10": Lesson(_predictions("10", "kill", "slow", "failover")),
     "11": Lesson(
         (
@@ -135,7 +135,7 @@ LESSONS = {
         ),
         again=("lost_by =", "player("),
     ),
-    "12": Lesson(_predictions("12", "full", "old", "interest")),
+    "12": Lesson(_predictions("12", "full", "old", "interest", "free")),
     "13": Lesson((*_predictions("13", "unknown", "quiet"), _STEPS, *_predictions("13", "random"))),
     "14": Lesson((*_predictions("14", "late", "pause", "fence"), Rerun())),
     "15": Lesson(_predictions("15", "empty", "order", "lost")),

@@ -65,6 +65,10 @@ class Sampler:
             self.start_calls(BURST_CALLS, phase)
             await asyncio.sleep(0.001)  # the step interrupts those calls
             self.tasks.create_task(getattr(self.cluster, method)(target))
+            if method == "step_down":  # the bucket has no leader for only a few milliseconds
+                for _ in range(20):
+                    await asyncio.sleep(0.001)
+                    self.start_calls(["delete"], phase)
             for _ in range(24):
                 await asyncio.sleep(0.05)
                 self.start_calls(BURST_CALLS, phase)
