@@ -41,6 +41,7 @@ c.JupyterHub.hub_ip = ensure_network()
 c.JupyterHub.spawner_class = "docker"
 
 c.Authenticator.allow_all = False
+c.Authenticator.allow_existing_users = False  # or a student whom you remove could still log in
 c.Authenticator.username_pattern = r"\w[\w.@+-]*\Z"  # it names a folder
 
 c.Spawner.cmd = ["kvcore", "lab", "--hub"]
