@@ -30,7 +30,7 @@ PARTS = {  # by the number of their first lesson
     "x1": "Extras",
 }
 _FLEET = "examples/fleet"
-_PRIVATE_PATH = re.compile(r"^kvcourse/|(^|/)(\.|__pycache__/)")
+_HIDDEN_PATH = re.compile(r"(^|/)(\.|__pycache__/)")
 
 
 class UnknownLessonError(LookupError):
@@ -157,8 +157,13 @@ def list_learner_files(course: Path) -> list[Path]:
     """Return the files that `copy_lessons` copies."""
     fleet_example = [path for path in match_files(course, _FLEET) if path.parent == course / _FLEET]
     pages = [path for name in (START_PAGE, ANIMATION, GLOSSARY) for path in course.glob(name)]
-    listed = [path for line in read_handout_list(course) for path in match_files(course, line)]
-    return list(dict.fromkeys([*notebooks(course), *pages, *fleet_example, *listed]))
+    added = list_added_files(course)
+    return list(dict.fromkeys([*notebooks(course), *pages, *fleet_example, *added]))
+
+
+def list_added_files(course: Path) -> list[Path]:
+    """Return the files that the course's `handout.txt` lists."""
+    return [path for line in read_handout_list(course) for path in match_files(course, line)]
 
 
 def read_handout_list(course: Path) -> list[str]:
@@ -181,8 +186,13 @@ def match_files(course: Path, pattern: str) -> list[Path]:
         path
         for match in matches
         for path in (sorted(match.rglob("*")) if match.is_dir() else [match])
-        if path.is_file() and not _PRIVATE_PATH.search(path.relative_to(course).as_posix())
+        if path.is_file() and not _is_private(path, course)
     ]
+
+
+def _is_private(path: Path, course: Path) -> bool:
+    is_solution = path.resolve().is_relative_to(course.resolve() / "kvcourse")  # or a link to one
+    return is_solution or bool(_HIDDEN_PATH.search(path.relative_to(course).as_posix()))
 
 
 def read_manifest(folder: Path) -> dict[str, str]:

@@ -11,6 +11,7 @@ import ast
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import warnings
@@ -36,7 +37,7 @@ from kvcore.cluster.local.watchdog import kill_all
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get
 from kvcore.lab.checks.exercise_modules import import_exercise
-from kvcore.lessons import COURSE, find_lesson
+from kvcore.lessons import COURSE, find_lesson, list_added_files, locate
 from kvcore.portable import adopt_orphans, choose_kernel_transport
 
 _CELL_TIME_SHARE = 0.2  # of the notebook's time limit, so that one endless cell costs no credit
@@ -85,11 +86,11 @@ class NotebookGrading:
         if _shows_solutions("\n".join([*sources, *modules]), self._original, list(report.scores)):
             report.problems.add(scoring.USES_SOLUTIONS)
         self._print_report()
-        _write_modules(job.submitted.modules, folder)
+        cwd = prepare_folder(job, folder)
         self._executor.km = _create_kernel_manager(folder)
         environment = _build_environment(folder, job.student)
         with self._executor.setup_kernel(
-            cwd=folder, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+            cwd=cwd, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         ):
             try:
                 arguments = (list(report.scores), job.extra_seeds, job.student)
@@ -229,6 +230,18 @@ def _shows_solutions(code: str, original: list[SubmittedCell], exercise_ids: lis
                 signs += [re.escape(f'"""{title}')] if title not in lesson else []
     new_lines = set(code.splitlines()) - set(lesson.splitlines())
     return any(map(re.compile("|".join(signs)).search, new_lines))
+
+
+def prepare_folder(job: GradingJob, folder: Path, course: Path = COURSE) -> Path:
+    """Write the instructor's files, then the student's modules. Return the notebook's folder."""
+    for source in list_added_files(course):
+        target = folder / source.relative_to(course)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(source, target)
+    notebook_folder = (folder / locate(find_lesson(job.lesson, course))).parent
+    notebook_folder.mkdir(exist_ok=True)
+    _write_modules(job.submitted.modules, notebook_folder)
+    return notebook_folder
 
 
 def _write_modules(modules: dict[str, str], folder: Path) -> None:

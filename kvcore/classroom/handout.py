@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from kvcore.classroom.leaks import find_answer
+from kvcore.classroom.leaks import find_answer, find_solution
 from kvcore.lessons import (
     COURSE,
     HANDOUT_LIST,
@@ -29,7 +29,7 @@ from kvcore.lessons import (
 _WORKFLOW_TEMPLATE = Path(__file__).with_name("workflow.yml")
 _INSTALLED_PINS = Path(__file__).with_name("constraints.txt")
 _PINS = _INSTALLED_PINS if _INSTALLED_PINS.exists() else COURSE.parent / "scripts/constraints.txt"
-_IGNORED_FILES = b".ipynb_checkpoints/\n.progress.json\n__pycache__/\ngrades*.csv\n"
+_IGNORED_FILES = b".ipynb_checkpoints/\n.progress.json\n__pycache__/\n*grades*.csv*\n*.old-*\n"
 
 
 class HandoutError(Exception):
@@ -71,6 +71,8 @@ def build_handout(folder: Path, graded_lessons: Sequence[Path], course: Path = C
     write_atomically(folder / MANIFEST, json.dumps(hashes, indent=1).encode())
     advice = "kept, because it was edited in the handout. To discard that, delete it and run again."
     changes = (changes if written_hashes else {}) | dict.fromkeys(edited, advice)
+    warning = "is not from the course. Delete it if it has answers or stored outputs."
+    changes |= {name: warning for name in _list_code_files(folder) if name not in hashes}
     return [
         *(f"{name}: {change}" for name, change in sorted(changes.items())),
         f"Left out: {', '.join(_list_omitted(course, course, set(files)))}",
@@ -105,6 +107,8 @@ def _check_names(course: Path) -> None:
 
 def _read_for_students(path: Path) -> bytes:
     content = path.read_bytes()
+    if path.suffix in (".py", ".md") and (key := find_solution(content.decode(errors="replace"))):
+        raise HandoutError(f"{path} contains a solution of {key}. Remove it, or don't list it.")
     if path.suffix != ".ipynb":
         return content
     try:
@@ -132,10 +136,21 @@ def _read_edited(folder: Path, files: dict[str, bytes], hashes: dict[str, str]) 
         path = folder / name
         if not path.resolve().is_relative_to(folder.resolve()):
             raise HandoutError(f"{path} leads outside the handout.")
-        unedited_hashes = (hashes.get(name), hash_content(files.get(name, b"")))
-        if path.exists() and hash_content(path.read_bytes()) not in unedited_hashes:
+        unedited_hashes = {hashes.get(name), hash_content(files.get(name, b""))}
+        if path.exists() and unedited_hashes.isdisjoint(_hash_newline_variants(path.read_bytes())):
             edited[name] = _read_for_students(path)
     return edited
+
+
+def _hash_newline_variants(content: bytes) -> set[str]:
+    """Git converts line endings on Windows, which is not an edit."""
+    unix = content.replace(b"\r\n", b"\n")
+    return set(map(hash_content, (content, unix, unix.replace(b"\n", b"\r\n"))))
+
+
+def _list_code_files(folder: Path) -> list[str]:
+    paths = [*match_files(folder, "**/*.ipynb"), *match_files(folder, "**/*.py")]
+    return [path.relative_to(folder).as_posix() for path in paths]
 
 
 def _write_files(

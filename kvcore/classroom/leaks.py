@@ -1,8 +1,9 @@
-"""Find an answer that was saved in a notebook that is meant for students."""
+"""Find an answer that was saved in a file that is meant for students."""
 
 import ast
 import json
 import re
+import warnings
 from functools import cache
 
 from kvcore.classroom.submissions import parse_cells
@@ -10,6 +11,7 @@ from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
 
 _PLACEHOLDER = re.compile(r"value=Ellipsis|id='NotImplementedError'")  # in a dumped syntax tree
+_FENCED_CODE = re.compile(r"(?ms)^```.*?\n(.*?)^```")
 
 
 def find_answer(notebook: bytes) -> str:
@@ -20,20 +22,29 @@ def find_answer(notebook: bytes) -> str:
     """
     cells = zip(parse_cells(notebook), json.loads(notebook)["cells"], strict=True)
     for position, (cell, stored) in enumerate(cells, start=1):
+        if exercise_id := find_solution(cell.source):
+            return f"cell {position} contains a solution of {exercise_id}"
         statements = list(map(ast.dump, _parse_statements(cell.source))) if cell.is_code else []
-        for statement in statements:
-            if exercise_id := _index_solutions().get(statement):
-                return f"cell {position} contains a solution of {exercise_id}"
         is_stub = "exercise" in stored.get("metadata", {}).get("tags", ())
         if is_stub and statements and not any(map(_PLACEHOLDER.search, statements)):
             return f"cell {position} is tagged `exercise`, but has no `...` or NotImplementedError"
     return ""
 
 
+def find_solution(text: str) -> str:
+    """Return the exercise whose reference solution is in Python or Markdown text, or ""."""
+    for source in (text, *_FENCED_CODE.findall(text)):
+        for statement in _parse_statements(source):
+            if exercise_id := _index_solutions().get(ast.dump(statement)):
+                return exercise_id
+    return ""
+
+
 def _parse_statements(source: str) -> list[ast.stmt]:
     try:
-        return ast.parse(re.sub(r"(?m)^[%!].*", "", source)).body  # without IPython's magics
-    except SyntaxError:
+        with warnings.catch_warnings(action="ignore"):  # about escape sequences in prose
+            return ast.parse(re.sub(r"(?m)^[%!].*", "", source)).body  # without IPython's magics
+    except (SyntaxError, ValueError):
         return []
 
 

@@ -19,7 +19,15 @@ import msgspec
 from kvcore.lab.checks.exercise import get
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.lab.saved_classes import CLASS_NAMES
-from kvcore.lessons import COURSE, MANIFEST, hash_content, lessons, list_learner_files, number
+from kvcore.lessons import (
+    COURSE,
+    HANDOUT_MARKER,
+    MANIFEST,
+    hash_content,
+    lessons,
+    list_learner_files,
+    number,
+)
 from kvcore.structs import FrozenStruct
 
 MAX_SUBMISSION_BYTES = 100_000_000
@@ -168,7 +176,9 @@ def _is_system_file(file: SubmittedFile) -> bool:
 
 
 def _is_hidden(name: str) -> bool:
-    return (name.startswith(".") and name != MANIFEST) or bool(_SYSTEM_FILE.match(name))
+    if name in (MANIFEST, HANDOUT_MARKER):
+        return False
+    return name.startswith(".") or bool(_SYSTEM_FILE.match(name))
 
 
 def _list_members(archive: zipfile.ZipFile, prefix: PurePosixPath) -> Iterator[SubmittedFile]:
@@ -192,6 +202,7 @@ class Submission:
         self._notebooks: list[tuple[PurePosixPath, list[SubmittedCell]]] = []
         self._notebook_hashes: dict[PurePosixPath, str] = {}
         self._copied_hashes: set[str] = set()  # of the notebooks as the student received them
+        self._handouts: set[PurePosixPath] = set()
         self._modules: list[tuple[PurePosixPath, str]] = []
         self._bytes_left, self._files_left = MAX_SUBMISSION_BYTES, _MAX_FILES
         self._characters_left = _MAX_SOURCE_CHARACTERS
@@ -212,6 +223,8 @@ class Submission:
             suffix = file.path.suffix.lower()
             if file.path.name == MANIFEST:
                 self._add_manifest(file)
+            elif file.path.name == HANDOUT_MARKER:
+                self._handouts.add(file.path.parent)
             elif suffix not in (".ipynb", ".py") and _is_handed_out(file.path.name):
                 continue
             elif file.open and suffix in (".ipynb", ".py", ".zip") and depth <= _MAX_ARCHIVE_DEPTH:
@@ -265,6 +278,7 @@ class Submission:
                     for cell in set(it[1]) - original
                 ),
                 original.issuperset(it[1]),
+                self._handouts.isdisjoint(it[0].parents[:2]),  # the extras are in a subfolder
                 it[0].name != lesson.name,
                 len(it[0].parts),
             ),

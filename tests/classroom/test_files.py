@@ -129,6 +129,12 @@ def test_pulled_handout_counts_although_the_outer_copy_is_another_version(is_tou
     assert grade() == [("ada", "2", "ok")]
 
 
+def test_pulled_handout_is_preferred_to_an_abandoned_attempt():
+    write({NAME: DRAFT, f"handout/{NAME}": SOLVED, "handout/.handout": ""}, "class/ada")
+    write({NAME: SOLVED, f"handout/{NAME}": BLANK, "handout/.handout": ""}, "class/bob")
+    assert grade() == [("ada", "2", f"b1: unused (ada/{NAME})"), ("bob", "2", "ok")]
+
+
 def test_parallel_jobs_write_the_same_file_even_if_they_finish_out_of_order(monkeypatch):
     write({f"ada/{NAME}": DRAFT, "bob.zip": WORK, f"bob/{NAME}": BLANK, "zoe.zip": WORK})
     expected = grade()

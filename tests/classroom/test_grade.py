@@ -10,7 +10,8 @@ import nbformat
 import psutil
 import pytest
 
-from kvcore.classroom.submissions import list_lesson_exercises, parse_cells
+from kvcore.classroom.runners import GradingJob
+from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises, parse_cells
 from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
@@ -62,6 +63,22 @@ def grade_class(*options, lesson=LESSON):
     assert app(["grade", "class", f"--lesson={number(lesson)}", *options]) == 0
     with open("grades.csv", encoding="utf-8") as file:
         return {row["student"]: row for row in csv.DictReader(file)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("lesson", "data"), [("19", "load.csv"), ("x9", "../load.csv")])
+def test_notebook_finds_the_files_that_the_instructor_listed(tmp_path, lesson, data):
+    from kvcore.classroom.autograde import prepare_folder  # needs the `grading` extra
+
+    course = tmp_path / "course"
+    (course / "extras").mkdir(parents=True)
+    for name in ("19_a.ipynb", "extras/extra_9_b.ipynb", "load.csv", "starter.py"):
+        (course / name).write_bytes(b"instructor")
+    (course / "handout.txt").write_bytes(b"load.csv\nstarter.py")
+    job = GradingJob(lesson, SubmittedLesson([], {"starter.py": "student"}, [], []), "", [], 1)
+    folder = prepare_folder(job, tmp_path / "run", course)
+    assert (folder / data).read_bytes() == b"instructor"
+    assert (folder / "starter.py").read_bytes() == b"student"
 
 
 @pytest.mark.slow

@@ -2,11 +2,12 @@
 
 import json
 import shutil
+import sys
 
 import nbformat
 import pytest
 import yaml
-from nbformat.v4 import new_code_cell, new_notebook, new_output
+from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_output
 
 from kvcore.classroom.handout import HandoutError, build_handout
 from kvcore.cli.app import app
@@ -14,6 +15,8 @@ from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import HANDOUT_MARKER, WORKFLOW, find_lesson, lessons, locate
 
 FIRST, ADDED = find_lesson("00").name, "19_sharding.ipynb"
+SOLUTION = right_answers("00a")[0].source
+KEY = f"The key:\n\n```python\n{SOLUTION}```\n"
 
 
 def make_notebook(source, *tags):
@@ -117,7 +120,10 @@ def test_update_changes_only_its_own_unedited_files(course, handout):
         ({"00_answers.ipynb": make_notebook("")}, "same number"),
         ({ADDED: "<<<<<<< HEAD\n" + make_notebook("")}, "not a valid notebook"),
         ({ADDED: make_notebook("answer = 42  # was ...", "exercise")}, "cell 1 is tagged"),
-        ({"homework.ipynb": make_notebook(right_answers("00a")[0].source)}, "solution of 00a"),
+        ({"homework.ipynb": make_notebook(SOLUTION)}, "solution of 00a"),
+        ({ADDED: nbformat.writes(new_notebook(cells=[new_markdown_cell(KEY)]))}, "solution of 00a"),
+        ({"images/key.md": KEY}, "solution of 00a"),
+        ({"images/key.py": SOLUTION}, "solution of 00a"),
         ({"../handout/.copied.json": '{"../course/grades.csv": ""}'}, "outside the handout"),
     ],
 )
@@ -127,6 +133,26 @@ def test_refuses_before_it_writes_anything(course, handout, files, message):
     with pytest.raises(HandoutError, match=message):
         build_handout(handout, [], course)
     assert read(handout) == before
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="links need a privilege")
+def test_leaves_out_a_link_to_a_solution(course, handout):
+    (course / "images/link.py").symlink_to(course / "kvcourse/solution.py")
+    assert "images/link.py" in build_handout(handout, [], course)[0]
+    assert "SECRET" not in str(read(handout))
+
+
+def test_names_the_files_that_a_trial_run_left_in_it(course, handout):
+    names = ["00_start.old-1.ipynb", "my_store.py"]
+    write(handout, dict.fromkeys([*names, ".venv/module.py"], "mine"))
+    messages = build_handout(handout, [], course)[:-2]
+    assert [text.partition(": is not from the course")[0] for text in messages] == names
+
+
+def test_converted_line_endings_are_not_an_edit(course, handout):
+    workflow = handout / WORKFLOW
+    workflow.write_bytes(workflow.read_bytes().replace(b"\n", b"\r\n"))
+    assert build_handout(handout, [course / ADDED], course)[0] == f"{WORKFLOW}: updated"
 
 
 def test_accepts_a_new_repository_but_not_a_learners_folder(course, tmp_path):
