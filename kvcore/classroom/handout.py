@@ -29,7 +29,9 @@ from kvcore.lessons import (
 _WORKFLOW_TEMPLATE = Path(__file__).with_name("workflow.yml")
 _INSTALLED_PINS = Path(__file__).with_name("constraints.txt")
 _PINS = _INSTALLED_PINS if _INSTALLED_PINS.exists() else COURSE.parent / "scripts/constraints.txt"
-_IGNORED_FILES = b".ipynb_checkpoints/\n.progress.json\n__pycache__/\n*grades*.csv*\n*.old-*\n"
+_IGNORED_FILES = (
+    b".ipynb_checkpoints/\n.progress.json\n__pycache__/\ngrades*.csv\n.*.lock\n*.old-*\n"
+)
 
 
 class HandoutError(Exception):

@@ -3,6 +3,7 @@
 import json
 import shutil
 import sys
+from fnmatch import fnmatch
 
 import nbformat
 import pytest
@@ -147,6 +148,12 @@ def test_names_the_files_that_a_trial_run_left_in_it(course, handout):
     write(handout, dict.fromkeys([*names, ".venv/module.py"], "mine"))
     messages = build_handout(handout, [], course)[:-2]
     assert [text.partition(": is not from the course")[0] for text in messages] == names
+
+
+def test_gitignore_covers_grades_but_not_similar_names(handout):
+    patterns = read(handout)[".gitignore"].split()
+    names = ["grades.csv", ".grades.csv.lock", "upgrades.csv"]
+    assert [name for name in names if any(fnmatch(name, it) for it in patterns)] == names[:2]
 
 
 def test_converted_line_endings_are_not_an_edit(course, handout):
