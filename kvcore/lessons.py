@@ -30,7 +30,7 @@ PARTS = {  # by the number of their first lesson
     "x1": "Extras",
 }
 _FLEET = "examples/fleet"
-_HIDDEN_PATH = re.compile(r"(^|/)(\.|__pycache__/)")
+_PRIVATE_PATH = re.compile(r"^kvcourse/|(^|/)(\.|__pycache__/)")
 
 
 class UnknownLessonError(LookupError):
@@ -191,8 +191,8 @@ def match_files(course: Path, pattern: str) -> list[Path]:
 
 
 def _is_private(path: Path, course: Path) -> bool:
-    is_solution = path.resolve().is_relative_to(course.resolve() / "kvcourse")  # or a link to one
-    return is_solution or bool(_HIDDEN_PATH.search(path.relative_to(course).as_posix()))
+    is_solution = path.resolve().is_relative_to((course / "kvcourse").resolve())  # also via a link
+    return is_solution or bool(_PRIVATE_PATH.search(path.relative_to(course).as_posix()))
 
 
 def read_manifest(folder: Path) -> dict[str, str]:

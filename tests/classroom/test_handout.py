@@ -137,8 +137,10 @@ def test_refuses_before_it_writes_anything(course, handout, files, message):
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="links need a privilege")
-def test_leaves_out_a_link_to_a_solution(course, handout):
+def test_leaves_out_links_into_and_out_of_the_solutions(course, handout):
     (course / "images/link.py").symlink_to(course / "kvcourse/solution.py")
+    (course / "kvcourse/link.py").symlink_to(course / "notes/exam.md")
+    write(course, {"handout.txt": "homework.ipynb\n[ik]*"})
     assert "images/link.py" in build_handout(handout, [], course)[0]
     assert "SECRET" not in str(read(handout))
 
