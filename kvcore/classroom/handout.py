@@ -109,7 +109,8 @@ def _check_names(course: Path) -> None:
 
 def _read_for_students(path: Path) -> bytes:
     content = path.read_bytes()
-    if path.suffix in (".py", ".md") and (key := find_solution(content.decode(errors="replace"))):
+    is_text = path.suffix in (".py", ".md")
+    if is_text and (key := find_solution(content.decode("utf-8-sig", "replace"))):
         raise HandoutError(f"{path} contains a solution of {key}. Remove it, or don't list it.")
     if path.suffix != ".ipynb":
         return content

@@ -125,6 +125,7 @@ def test_update_changes_only_its_own_unedited_files(course, handout):
         ({ADDED: nbformat.writes(new_notebook(cells=[new_markdown_cell(KEY)]))}, "solution of 00a"),
         ({"images/key.md": KEY}, "solution of 00a"),
         ({"images/key.py": SOLUTION}, "solution of 00a"),
+        ({"images/key.py": "\N{BOM}" + SOLUTION}, "solution of 00a"),
         ({"../handout/.copied.json": '{"../course/grades.csv": ""}'}, "outside the handout"),
     ],
 )
