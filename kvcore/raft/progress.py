@@ -8,7 +8,7 @@ helps once it knows where the logs match, so there are three modes:
     REPLICATE  the match point is known: send up to a window of unacknowledged messages
     SNAPSHOT   the entries needed are compacted: send a snapshot, one chunk at a time
 
-A rejection or a lost connection returns the follower to PROBE.
+A rejection or a lost connection returns the follower from REPLICATE to PROBE.
 """
 
 from enum import Enum
@@ -42,6 +42,7 @@ class SnapshotProgress(FrozenStruct):
     members: bytes = b""
     offset: int = 0
     is_requested: bool = False  # the chunk at `offset` was requested from the host
+    is_lost: bool = False  # the link has closed: resend that chunk once the follower replies
 
 
 class Progress(FrozenStruct):
@@ -90,6 +91,14 @@ class Progress(FrozenStruct):
             in_flight=(),
             sending=SnapshotProgress(),
         )
+
+    def disconnected(self) -> "Progress":
+        """Return the progress after the link closed, which loses the messages in flight."""
+        if self.mode is Mode.SNAPSHOT:
+            return replace(self, sending=replace(self.sending, is_lost=True))
+        # Probe from `next`. The follower may have far more than `match`, which is 0 until its first
+        # reply in this term, and probing below the start of the log would cause a snapshot.
+        return self.probing(self.next)
 
     def needing_snapshot(self) -> "Progress":
         """Return a copy in SNAPSHOT mode, positioned before the first chunk."""

@@ -311,6 +311,8 @@ def on_append_reply(member: Member, reply: AppendReply) -> None:
         progress = progress.probing(match_hint + 1)
     if progress.mode is Mode.SNAPSHOT and progress.match >= max(1, member.state.log.base):
         progress = progress.probing(progress.match + 1)
+    if (sending := progress.sending).is_lost:
+        progress = replace(progress, sending=replace(sending, is_lost=False, is_requested=False))
     if reply.round > progress.round:
         progress = replace(progress, round=reply.round)
     if progress is before:

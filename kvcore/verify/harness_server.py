@@ -36,6 +36,7 @@ class HarnessServer:
         self.disk = self.synced = disk
         self.unsynced: list[tuple[Ready, DiskImage]] = []
         self.reads: list[tuple[int, int]] = []  # read ID, read index
+        self._latest_chunks: dict[str, tuple[int, int]] = {}  # snapshot index and offset, by peer
         self.traced_role = (raft.role, raft.term)
         self.is_up = True
 
@@ -57,7 +58,7 @@ class HarnessServer:
         self.unsynced.append((ready, disk))
         self.reads += ready.reads
         for peer, last_index, offset in ready.chunk_requests:
-            self._send_chunk(peer, last_index or disk.applied, offset)
+            self._send_chunk(peer, last_index, offset)
 
     def sync_oldest(self) -> Sequence[Addressed]:
         """Make the oldest unsynced write durable, and return the messages that waited for it."""
@@ -76,6 +77,10 @@ class HarnessServer:
             self.synced = self.disk
 
     def _send_chunk(self, peer: str, index: int, offset: int) -> None:
+        # Like a real server, supply only the latest chunk or the next one, or else start over.
+        if self._latest_chunks.get(peer) not in ((index, offset), (index, offset - _CHUNK_BYTES)):
+            index, offset = self.disk.applied, 0
+        self._latest_chunks[peer] = index, offset
         snapshot = msgpack.encode([item for item in self.disk.machine if item[0] <= index])
         chunk = snapshot[offset : offset + _CHUNK_BYTES]
         is_done = offset + len(chunk) >= len(snapshot)

@@ -505,18 +505,21 @@ class ModelChecker:
                     raft.on_snapshot_installed(_completed_snapshot(ready))
             else:
                 node = node.with_write(raft.state, ready, held)
-            self._send_chunks(raft, ready)
+            self._send_chunks(raft, ready, node.state)
         state = raft.state
         if self._driver.forgets_votes and not defer_sync:
             without_vote = replace(state.hard, voted_for="")
             return ModelServer(state, (), DiskBatch(without_vote, state.log.entries)), sent
         return node._replace(state=state), sent
 
-    def _send_chunks(self, raft: Raft, ready: Ready) -> None:
-        """Supply the requested snapshot chunks, taking new snapshots at the applied index."""
-        for peer, index, offset in ready.chunk_requests:
+    def _send_chunks(self, raft: Raft, ready: Ready, before: State) -> None:
+        """Supply the latest chunk again or the next one, or else start over, like a real host."""
+        latest = {(each.name, each.sending.last, each.sending.offset) for each in before.progress}
+        for peer, last, at in ready.chunk_requests:
+            is_available = last and latest & {(peer, last, at), (peer, last, at - 1)}
+            index, offset = (last, at) if is_available else (raft.state.delivered, 0)
             is_done = offset + 1 == self._driver.chunks
-            raft.send_snapshot(peer, index or raft.state.delivered, offset, b"x", is_done=is_done)
+            raft.send_snapshot(peer, index, offset, b"x", is_done=is_done)
 
     def _raft(self, state: State, name: str) -> Raft:
         raft = Raft(state, self._rules[name], (0, 0, _FOREVER))

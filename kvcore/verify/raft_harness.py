@@ -450,7 +450,7 @@ class RaftHarness:
             self._start(bootstrap_state(name, self._initial_members), disk)
             return
         hard = disk.hard
-        if lose_log:
+        if lose_log or hard.is_recovering:  # A real server also discards an unfinished recovery.
             disk = DiskImage(hard)
         elif self._classes.get(name):
             # The hardest case for a custom class: it must learn the commit index again.

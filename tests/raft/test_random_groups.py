@@ -95,7 +95,8 @@ def heal_and_check_convergence(run):
     (leader,) = (
         n for n in group.leaders if group[n].commit == max(group[x].commit for x in group.names)
     )
-    group.propose(leader, b"last")
-    group.run(0.2)
-    for name in group[leader].members.names:
-        assert group.applied(name) == group.applied(leader)
+    for commands in ((), (b"last",)):
+        group.propose(leader, *commands)
+        group.run(0.2)
+        for name in group[leader].members.names:
+            assert group.applied(name) == group.applied(leader)

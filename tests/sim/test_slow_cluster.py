@@ -67,6 +67,40 @@ def test_leader_is_elected_and_stays(servers, fault, disk, link):
     assert ("disk-latency" in warnings, "link-latency" in warnings) == (disk > 0, link > 0)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["reset", "pause"])
+@pytest.mark.parametrize(("disk", "link"), [(0, 0), (2, 0), (0, 2)])
+def test_majority_recovers_from_interrupted_snapshot(fault, disk, link):
+    async def scenario():
+        await create_bucket(simulation)
+        leader = simulation.host(simulation.leader("KV_b"))
+        follower, third = (host for host in simulation.hosts.values() if host is not leader)
+        simulation.crash(follower.name)
+        client = await simulation.connect(servers=[f"nats://{leader.name}:{leader.config.port}"])
+        js = client.jetstream(timeout=30)
+        for number in range(30):
+            await js.publish(f"$KV.b.key{number}", bytes(100_000))
+        simulation.restart(follower.name)
+        raft = follower.node.groups["KV_b"].raft
+        async with asyncio.timeout(120):
+            while not raft.state.installing or raft.state.installing.offset < 600_000:
+                await asyncio.sleep(0.0005)
+            set_delays(simulation, disk, link)
+            simulation.crash(third.name)
+            if fault == "reset":
+                simulation.links.unlink(leader.name, follower.name)
+            else:
+                simulation.pause(follower.name)
+                await asyncio.sleep(1.5)
+                simulation.resume(follower.name)
+            while raft.is_recovering or not leader.node.is_served("$KV.b.last"):
+                await asyncio.sleep(0.1)
+        assert (await js.publish("$KV.b.last", b"value")).seq == 31
+
+    with Simulation(3) as simulation:
+        simulation.run(scenario())
+
+
 async def slow_down_and_recover(simulation):
     set_delays(simulation, 0.5, 0.5)
     await asyncio.sleep(8)

@@ -3,8 +3,6 @@
 from collections import Counter
 from random import Random
 
-from msgspec.structs import replace
-
 from kvcore.raft.state import NotLeader, Role
 from tests.support.wire_harness import WireHarness
 
@@ -38,6 +36,8 @@ class RaftFaultRun:
             elif kind < 0.06:
                 group.deliver_at(place, duplicate=True)
                 self.counts["doubled"] += 1
+            elif kind < 0.08:
+                group.deliver_together(group.in_flight[place][0])
             else:
                 group.deliver_at(place if random.random() < 0.3 else 0)
         elif choice < 0.74:
@@ -107,8 +107,6 @@ class RaftFaultRun:
         for name, server in group.servers.items():
             if not server.is_up:
                 group.restart(name, lose_log=self.memory)
-        for server in group.servers.values():
-            server.raft._member.state = replace(server.raft.state, transfer=None)
         group.auto_sync = True
         for name in group.names:
             group.sync(name)
@@ -116,6 +114,8 @@ class RaftFaultRun:
         group.run(5)
         leaders = group.leaders
         assert len(leaders) == 1, {n: s.raft.state for n, s in group.servers.items()}
+        applied = {server.disk.applied for server in group.servers.values()}
+        assert applied == {group[leaders[0]].last_index}, "a server needs a write to catch up"
         group.propose(leaders[0], b"last")
         group.run(0.2)
         logs = {name: tuple(group.applied(name)) for name in group.names}

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from kvcore.raft.codec import decode_message, encode_message
 from kvcore.raft.core import Raft
-from kvcore.raft.messages import AppendReply, IdleHeartbeat
+from kvcore.raft.messages import AppendReply, IdleHeartbeat, InstallSnapshot
 from kvcore.raft.state import Role
 from kvcore.verify.raft_harness import RaftHarness
 
@@ -25,6 +25,7 @@ class WireHarness(RaftHarness):
 
     def __init__(self, names="abc", *, beats=False, **options):
         self.beats, self.beats_taken = beats, 0
+        self.chunks = []  # the snapshot chunks that have arrived
         super().__init__(names, latency=(0, 0), trace_messages=False, **options)
 
     def terms(self, name):
@@ -39,6 +40,15 @@ class WireHarness(RaftHarness):
         super()._send(name, [(to, IdleBeat(name, beat)) for to in followers])
         self.flush(name)
         return followers
+
+    def deliver_together(self, name):
+        """Deliver a server's messages before it handles any output, as one real iteration does."""
+        messages = [message for to, message in self.in_flight if to == name]
+        self.in_flight = [item for item in self.in_flight if item[0] != name]
+        if self.servers[name].is_up:
+            for message in messages:
+                self._receive(name, message)
+            self.flush(name)
 
     def _send(self, sender, messages):
         for to, message in messages:
@@ -57,9 +67,13 @@ class WireHarness(RaftHarness):
         elif isinstance(message, IdleBeatAck):
             self[to].on_idle_heartbeat_ack(message.sender, message.term, self.now)
         else:
+            if isinstance(message, InstallSnapshot):
+                self.chunks.append(message)
+                assert len(self.chunks) < 10_000, "a snapshot makes no progress"
             super()._receive(to, message)
 
     def _receive_beat(self, to, leader, beat):
+        self.flush(to)  # the comparison below expects no pending output
         before = self.state(to)
         if not self[to].on_idle_heartbeat(leader, beat, self.now):
             return

@@ -16,11 +16,14 @@ from tests.support.model_search import check_model
 
 CHUNKED = DriverModel(chunks=2)
 BULK = DriverModel(chunks=2, append_bytes=1000)
+SLOW_REPLIES = DriverModel(chunks=3, is_prompt=False)
 IN_MEMORY = DriverModel(in_memory=True)
 UNORDERED = DriverModel(in_memory=True, is_prompt=False)
 
 # a and b have entries 2 and 3, and a has only the last one left: it sends c a snapshot.
 TRIMMED = ("campaign a", "a>b", "a>b", "propose a", "a>b", "lose", "trim a", "a>c")
+# The same, when replies can be delayed and reordered.
+TRIMMED_SLOWLY = ("campaign a", *["a>b", "b>a"] * 2, "propose a", "a>b", "b>a", *TRIMMED[-3:])
 # The same, when all writes are late.
 TRIMMED_LATE = (
     "campaign a", "sync a", "a>b", "sync b", "sync a", "a>b", "sync b", "lose", "trim a",
@@ -68,11 +71,12 @@ def test_raft_survives_snapshot_and_membership_changes():
     [
         (TRIMMED, CHUNKED, 0, Bounds(proposals=2, trims=2, heartbeats=1)),
         (TRIMMED_LATE, DriverModel(chunks=2, late_syncs=True), 0, Bounds(terms=3, trims=2)),
+        (TRIMMED_SLOWLY, SLOW_REPLIES, 0, Bounds(terms=2, duplicates=4, trims=1, heartbeats=1)),
         (MOVED, BULK, 1, Bounds(terms=3, trims=2, changes=5, heartbeats=2)),
         (REMOVED, CHUNKED, 1, Bounds(terms=3, trims=1, changes=5)),
         (FORGOTTEN, UNORDERED, 0, Bounds(terms=3, proposals=2, restarts=2, heartbeats=2)),
     ],
-    ids=["snapshot", "snapshot, late disks", "snapshot and members", "members", "in memory"],
+    ids=["snapshot", "late disks", "repeated chunks", "snapshot and members", "members", "memory"],
 )
 @pytest.mark.parametrize("states", [25_000, pytest.param(100_000, marks=pytest.mark.repeat)])
 def test_raft_survives_large_search_of_snapshots_and_membership_changes(
