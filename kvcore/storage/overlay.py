@@ -63,30 +63,35 @@ class Layer:
 class OverlayView(Layer):
     """A point-in-time view of an overlay, including its buffered writes. It must be closed."""
 
-    __slots__ = ("_view",)
+    __slots__ = ("_open_views", "_view")
 
     def __init__(
         self,
         view: View,
         writes: dict[bytes, bytes | None],
         ranges: list[tuple[bytes, bytes]],
+        open_views: set[View],
     ) -> None:
         super().__init__(view, writes, ranges)
         self._view = view
+        self._open_views = open_views
+        open_views.add(view)
 
     def close(self) -> None:
         """Close the underlying storage view."""
         self._view.close()
+        self._open_views.discard(self._view)
 
 
 class Overlay(Layer):
     """A store with the current event-loop iteration's writes buffered on top."""
 
-    __slots__ = ("_storage",)
+    __slots__ = ("_storage", "open_views")
 
     def __init__(self, storage: Storage) -> None:
         super().__init__(storage, {}, [])
         self._storage = storage
+        self.open_views: set[View] = set()  # lets a fault run detect a leak
 
     def put(self, key: bytes, value: bytes) -> None:
         """Set a key."""
@@ -114,7 +119,8 @@ class Overlay(Layer):
 
     def view(self) -> OverlayView:
         """Return a point-in-time view, including buffered writes. The caller must close it."""
-        return OverlayView(self._storage.view(), dict(self._writes), list(self._ranges))
+        view = self._storage.view()
+        return OverlayView(view, dict(self._writes), list(self._ranges), self.open_views)
 
 
 Records: TypeAlias = Overlay
