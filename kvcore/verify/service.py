@@ -2,7 +2,8 @@
 
     leader      a group has a leader once a majority of its replicas has been up and connected for
                 `LEADER_SECONDS`; `STALLED_ELECTION_SECONDS` if delays exceed the election timeout
-    served      a server connected to such a majority for that long never replies "no responders"
+    served      a server connected to such a majority for that long never replies "no responders",
+                unless a restarted sole voter has no meta leader to ask (docs/fault-model.md)
     health      a restarted server returns 200 on /healthz only once it has applied everything
                 committed before it started
     identity    a server that runs on the wrong store is not accepted by any member
@@ -24,6 +25,7 @@ from kvcore.raft.state import State
 from kvcore.sim.faults.server_faults import STALLED_ELECTION_SECONDS
 from kvcore.sim.faults.ttl_workload import EARLY_SECONDS, LATE_SECONDS, TTL_SECONDS, LeaseRead
 from kvcore.sim.hosts.host import HostState, SimulatedHost
+from kvcore.sim.hosts.views import META
 from kvcore.sim.simulation import Simulation
 from kvcore.verify.history import HistoryViolation
 
@@ -103,7 +105,7 @@ class ServiceObserver:
             voters = self._voters(group) if unserved else ()
             for servers in self._majorities(group, voters, len(voters) // 2 + 1):
                 for name in unserved:
-                    if not self._is_linked_to(name, servers):
+                    if not self._is_linked_to(name, servers) or self._awaits_meta(group, servers):
                         continue
                     key = group, name, servers
                     since = self._unserved[key] = before.get(key, now)
@@ -124,6 +126,13 @@ class ServiceObserver:
         ):
             return False
         return not host.node.is_served(self._subjects[group])
+
+    def _awaits_meta(self, group: str, servers: tuple[str, ...]) -> bool:
+        """Return whether a restarted sole voter can't serve yet, for lack of a meta leader."""
+        node, meta_leader = self._simulation.hosts[servers[0]].node, self._simulation.leader(META)
+        replica = node.replicas.get(group) if isinstance(node, Node) else None
+        is_reachable = meta_leader != "" and self._is_linked_to(meta_leader, servers)
+        return replica is not None and not replica.may_serve and not is_reachable
 
     def _is_linked_to(self, name: str, servers: tuple[str, ...]) -> bool:
         return all(name == peer or self._are_connected(name, peer) for peer in servers)

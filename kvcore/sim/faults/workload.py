@@ -132,9 +132,13 @@ class Workload:
         await jetstream.update_stream(config, max_consumers=len(self._watchers))
         await client.close()
 
-    async def stop(self) -> None:
-        """Stop the clients after their current operation. Watchers keep running."""
+    def request_stop(self) -> None:
+        """Let the clients stop after their current operation. Watchers keep running."""
         self.is_stopping = True
+
+    async def stop(self) -> None:
+        """Stop the clients, and wait for their current operations."""
+        self.request_stop()
         await asyncio.gather(*self._tasks)
 
     async def wait_for_watchers(self, log: Sequence[BucketEntry], max_seconds: float) -> None:
@@ -261,13 +265,17 @@ class _Worker:
 
     async def _put_idempotently(self, key: str, value: bytes) -> int:
         """Retry a put until it is acknowledged. The message ID makes the retries idempotent."""
+        failure: Exception | None = None
         while True:
             try:
                 return await self._publish(key, value, {"Nats-Msg-Id": value.decode()})
-            except (TimeoutError, nats.errors.Error):
-                if self._workload.is_stopping:
-                    raise
-                await asyncio.sleep(_RETRY_SECONDS)
+            except (TimeoutError, nats.errors.Error) as error:
+                # A rejected retry doesn't show that an earlier attempt had no effect.
+                if failure is None or isinstance(failure, _REJECTION_ERRORS):
+                    failure = error
+            if self._workload.is_stopping:
+                raise failure
+            await asyncio.sleep(_RETRY_SECONDS)
 
     async def _publish(self, key: str, value: bytes, headers: Mapping[str, str]) -> int:
         settings = self._workload.settings
