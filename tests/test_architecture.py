@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from kvcore.verify.thresholds import SMALL_VALUES
+
 pytestmark = pytest.mark.xdist_group("architecture")  # one process parses the files for all rules
 
 ROOT = Path(__file__).parent.parent / "kvcore"
@@ -104,6 +106,25 @@ def test_functions_and_files_are_short():
                 lines = node.end_lineno - start.lineno + 1
                 if lines > MAX_FUNCTION_LINES:
                     violations.append(f"{name}:{node.lineno} {node.name} has {lines} lines")
+    assert violations == []
+
+
+def test_thresholds_of_swarm_runs_are_not_copied_at_import_time():
+    thresholds = {name.rpartition(".")[2] for name in SMALL_VALUES}
+    violations = []
+    for name, nodes in files().items():
+        functions = (n for n in nodes if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef))
+        in_body = {node for each in functions for line in each.body for node in ast.walk(line)}
+        for node in set(nodes) - in_body:
+            match node:
+                case (
+                    ast.alias(name=used)
+                    | ast.Attribute(attr=used)
+                    | ast.Name(id=used, ctx=ast.Load())
+                ) if used in thresholds:
+                    violations.append(f"{name}:{node.lineno} {used}")
+                case _:
+                    pass
     assert violations == []
 
 

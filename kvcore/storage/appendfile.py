@@ -95,13 +95,15 @@ class AppendFile:
     def __init__(
         self,
         fs: FileSystem,
-        compact_floor_bytes: int = limits.COMPACT_FLOOR_BYTES,
+        compact_floor_bytes: int | None = None,
         *,
         validate: Callable[[Reader], None] | None = None,
     ) -> None:
         self.dropped = self.marker_warning = ""
         self._fs = fs
-        self._floor_bytes = compact_floor_bytes
+        self._floor_bytes = (
+            limits.COMPACT_FLOOR_BYTES if compact_floor_bytes is None else compact_floor_bytes
+        )
         self._live = MemoryStorage()
         self._generation_by_key: dict[
             bytes, int

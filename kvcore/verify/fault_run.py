@@ -13,7 +13,8 @@ heals all faults. Five things are checked:
     liveness     a leader is elected within `_LEADER_SECONDS`, and every server serves clients
     service      the availability, health and lease guarantees of `service.py` hold
 
-`draw_config` also draws the cluster, its bootstrap and the fault types from the seed.
+`draw_config` also draws the cluster, its bootstrap, the fault types and small size thresholds
+(`thresholds.py`) from the seed. Its runs must recover without a further write (`quiet_end.py`).
 docs/fault-model.md lists the faults that a cluster has to survive.
 
 Runs are deterministic for a seed, so `fault_run(run.seed, run.config)` repeats a run. `shrink`
@@ -46,6 +47,7 @@ from kvcore.node.effect_runner import SyncPolicy
 from kvcore.node.node import Node
 from kvcore.raft.custom import MakeConsensus
 from kvcore.raft.state import State
+from kvcore.sim.faults.interruptions import SnapshotInterrupter
 from kvcore.sim.faults.nemesis import (
     DATA_LOSS,
     OPERATIONAL_FAULTS,
@@ -71,8 +73,10 @@ from kvcore.verify.history import HistoryViolation, check_history
 from kvcore.verify.injected_bugs import Bug, inject_bug, no_bug
 from kvcore.verify.invariants import Invariants, InvariantViolated
 from kvcore.verify.linearizability import check_linearizability
+from kvcore.verify.quiet_end import create_idle_bucket, describe_unfinished_work
 from kvcore.verify.service import ServiceObserver
 from kvcore.verify.shrinking import remove_unneeded
+from kvcore.verify.thresholds import draw_thresholds, set_thresholds
 
 _LEADER_SECONDS = 2.0
 _CONVERGENCE_SECONDS = 30.0
@@ -109,6 +113,10 @@ class FaultRunConfig(FrozenStruct):
     schedule: Sequence[Fault] | None = None  # a fixed schedule instead of a random one
     startup: Startup | None = None  # None: all servers start at once and know the members
     bug: Bug = no_bug  # see `injected_bugs.py`
+    thresholds: Mapping[str, int] = {}  # values that replace the defaults, see `thresholds.py`
+    interruptions: int = 0  # the most snapshot transfers to interrupt
+    stops_clients_early: bool = False  # whether the clients stop during the last fault
+    ends_quietly: bool = False  # whether to add an idle bucket and the checks of `quiet_end.py`
 
     def __repr__(self) -> str:
         return repr_without(self, "bug")
@@ -141,6 +149,8 @@ def draw_config(seed: int) -> FaultRunConfig:
     names = [name for name in get_args(FaultName) if replicas > 2 or name not in DATA_LOSS]
     watch_rng = Random(f"watchers {seed}")
     has_quiet_watchers = watch_rng.random() < 0.6
+    rare_rng = Random(f"rare code {seed}")
+    has_small_thresholds = rare_rng.random() < 0.8
     return FaultRunConfig(
         servers=servers,
         replicas=replicas,
@@ -162,6 +172,10 @@ def draw_config(seed: int) -> FaultRunConfig:
             limits_consumers=has_quiet_watchers and watch_rng.random() < 0.5,
         ),
         has_leases=rng.random() < 0.3,
+        thresholds=draw_thresholds(seed) if has_small_thresholds else {},
+        interruptions=rare_rng.choice((0, 1, 3)) if has_small_thresholds else 0,
+        stops_clients_early=rare_rng.random() < 0.4,
+        ends_quietly=True,
     )
 
 
@@ -289,6 +303,7 @@ def fault_run(seed: int, config: FaultRunConfig | None = None) -> FaultRunResult
     outcome = FaultRunResult(seed, config)
     stray_disks = _make_stray_disks(seed, config)
     with (
+        inject_bug(partial(set_thresholds, config.thresholds)),
         inject_bug(config.bug),
         _reduce_gc_frequency(),
         Simulation(
@@ -402,6 +417,8 @@ async def _run_workload_with_faults(
     outcome.history = workload.history
     group = f"KV_{config.work.bucket}"
     await workload.create(replicas=config.replicas, storage=config.storage)
+    if config.ends_quietly:
+        await create_idle_bucket(simulation, config.replicas)
     for name in simulation.hosts if config.rules else ():
         simulation.swap(name, **config.rules)
     await workload.start()
@@ -418,25 +435,55 @@ async def _run_workload_with_faults(
         nemesis.before_inject = workload.write_around
     if config.work.limits_consumers:
         await workload.limit_consumers()
-    await asyncio.sleep(config.calm)
-    await nemesis.run()
-    outcome.injected = nemesis.injected
-    if outcome.has_failed_consensus:
-        await workload.stop()
-        return
-    await _wait_for_leader(simulation, group, outcome)
-    await asyncio.sleep(config.calm)
-    while len(workload.history.operations) < config.operations:  # noqa: ASYNC110 - virtual time
-        await asyncio.sleep(_STEP_SECONDS)
+    interrupter = SnapshotInterrupter(simulation, outcome.seed, config.interruptions)
+    await _inject_faults(nemesis, interrupter, workload, outcome)
     await workload.stop()
+    if outcome.has_failed_consensus:
+        return
     if config.has_leases:
         await leases.stop()
     service.stop()
     service.check_leases(leases.reads)
     outcome.violations += service.violations.values()
+    if config.ends_quietly:
+        await _check_quiet_end(simulation, outcome)
+    await interrupter.stop()
+    outcome.injected = [*outcome.injected, *interrupter.injected]
     await _check_servers_respond(simulation, config, outcome)
     await _wait_for_convergence(simulation, group, config, outcome)
     await workload.wait_for_watchers(outcome.log, _WATCH_SECONDS)
+
+
+async def _inject_faults(
+    nemesis: Nemesis, interrupter: SnapshotInterrupter, workload: Workload, outcome: FaultRunResult
+) -> None:
+    """Inject and heal the faults, and return when the clients should stop."""
+    config = outcome.config
+
+    def stop_clients_during_last_fault(_fault: str, _server: str) -> None:
+        if len(nemesis.injected) + 1 == len(nemesis.faults):
+            seconds = min(fault.duration for fault in nemesis.faults) / 2
+            asyncio.get_running_loop().call_later(seconds, workload.request_stop)
+
+    if config.stops_clients_early:
+        nemesis.on_inject = stop_clients_during_last_fault
+    await asyncio.sleep(config.calm)
+    await nemesis.run()
+    outcome.injected = nemesis.injected
+    if outcome.has_failed_consensus:
+        return
+    async with interrupter.lock:
+        await _wait_for_leader(nemesis.simulation, nemesis.group, outcome)
+    await asyncio.sleep(config.calm)
+    operations = workload.history.operations
+    while len(operations) < config.operations and not workload.is_stopping:  # noqa: ASYNC110
+        await asyncio.sleep(_STEP_SECONDS)  # polls in virtual time
+
+
+async def _check_quiet_end(simulation: Simulation, outcome: FaultRunResult) -> None:
+    await _wait_until(lambda: not any(describe_unfinished_work(simulation)), _CONVERGENCE_SECONDS)
+    for text in describe_unfinished_work(simulation):
+        outcome.violations.append(HistoryViolation("liveness", f"without further writes, {text}"))
 
 
 def _choose_faults(rng: Random, config: FaultRunConfig, seed: int) -> Sequence[Fault]:

@@ -1,6 +1,8 @@
 """Swarm testing: each seed draws its own cluster, bootstrap and fault types."""
 
+from collections import Counter
 from typing import get_args
+from unittest.mock import create_autospec
 
 import pytest
 from msgspec.structs import replace
@@ -8,19 +10,52 @@ from msgspec.structs import replace
 from kvcore import limits
 from kvcore.cli.sim import sim
 from kvcore.node.consensus import identity, meta_log
+from kvcore.node.consensus.snapshot_transfer import OutgoingSnapshot
 from kvcore.node.membership import bootstrap
 from kvcore.node.routing import latency
+from kvcore.raft.log import Log
 from kvcore.sim.faults.nemesis import FaultName
-from kvcore.verify.fault_run import draw_config, fault_run
+from kvcore.storage.appendfile import AppendFile
+from kvcore.verify.fault_run import FaultRunConfig, draw_config, fault_run
 from tests.support.seeds import fault_run_seeds
 
+CI_SEEDS = 12
 DETECTION_SEEDS = 200
 
 
-@pytest.mark.parametrize("seed", fault_run_seeds(0, slow=6, repeat=40))
+@pytest.mark.parametrize("seed", fault_run_seeds(0, slow=CI_SEEDS, repeat=40))
 def test_swarm_run_has_no_violation(run_faults, seed):
     outcome = run_faults(seed, draw_config(seed))
     assert outcome.violations == [], str(outcome)
+
+
+@pytest.mark.slow
+def test_seeds_of_a_ci_run_reach_the_rare_code(monkeypatch):
+    calls = {}
+    for owner, name in [
+        (OutgoingSnapshot, "read_chunk"),
+        (Log, "trimmed"),
+        (AppendFile, "_retire_file"),
+    ]:
+        calls[name] = create_autospec(getattr(owner, name), side_effect=getattr(owner, name))
+        monkeypatch.setattr(owner, name, calls[name])
+    runs = [fault_run(seed, draw_config(seed)) for seed in range(CI_SEEDS)]
+    chunks = Counter(call.args for call in calls["read_chunk"].call_args_list)
+    assert any(offset and count > 1 for (_, offset), count in chunks.items()), "no chunk is retried"
+    assert any(log.members.voters[1:] for (log, _), _ in calls["trimmed"].call_args_list)
+    assert calls["_retire_file"].called
+    faults = {each.split()[0] for run in runs for each in run.injected if "in a snapshot" in each}
+    assert faults == {"reset", "pause"}
+
+
+def test_thresholds_are_restored_after_a_failure():
+    def fail(_inject):
+        raise RuntimeError(limits.LOG_KEPT_COUNT)
+
+    default = limits.LOG_KEPT_COUNT
+    with pytest.raises(RuntimeError, match=r"^2$"):
+        fault_run(0, FaultRunConfig(thresholds={"limits.LOG_KEPT_COUNT": 2}, bug=fail))
+    assert default == limits.LOG_KEPT_COUNT
 
 
 def test_every_fault_type_is_enabled_in_some_runs_only():
