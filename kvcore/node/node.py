@@ -344,6 +344,7 @@ class Node:
         """Finish the event-loop iteration and return the I/O for `EffectRunner` to perform."""
         for task in self.timers.take_due(self.clock.now):
             task.run_due_work()
+        self.requests.reset_budget()
         sync = self.groups.finish_iteration()
         self.disk.finish_iteration()
         writes, closes = self.broker.drain()

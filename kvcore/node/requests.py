@@ -10,10 +10,14 @@ delayed.
 Small requests can have large replies too: a hundred gets of a large value fit in one packet. Reads
 beyond an iteration's byte budget wait for the next iteration, and reads from a slow peer wait until
 it catches up. Waiting can only make their result newer.
+
+Other requests are small but slow, so a burst of them would delay heartbeats and cause an election.
+In a cluster, they have their own budget and queue. They stay in order, but puts and gets can
+overtake them.
 """
 
 from collections import deque
-from typing import Protocol, TypeAlias, assert_never
+from typing import Generic, Protocol, TypeVar, assert_never
 
 from kvcore import limits
 from kvcore.jetstream.actions import (
@@ -26,9 +30,10 @@ from kvcore.jetstream.actions import (
     ReplyBatch,
     StepDown,
 )
-from kvcore.jetstream.api.api import Api
+from kvcore.jetstream.api.api import Api, ApiRoute, Scope, resolve_route
 from kvcore.jetstream.api.cluster_info import ClusterView
 from kvcore.jetstream.clocks import Clock
+from kvcore.jetstream.errors import SYSTEM_UNAVAILABLE
 from kvcore.node.advisories import Advisories
 from kvcore.node.consensus.meta_log import MetaLog
 from kvcore.node.replies import ApiReplies
@@ -40,29 +45,28 @@ from kvcore.node.timers import Task, Timers
 
 _NO_RESPONDERS_HEADER = b"NATS/1.0 503\r\n\r\n"
 
+_Target = TypeVar("_Target")
 
-_Read: TypeAlias = tuple[StreamReplica, Publication]
 
-
-class _ReadQueue:
-    """A bounded FIFO queue of reads. Overflow is dropped without a reply, as in nats-server."""
+class _RequestQueue(Generic[_Target]):
+    """A bounded FIFO queue of requests. Overflow is dropped without a reply, as in nats-server."""
 
     def __init__(self) -> None:
-        self._reads: deque[_Read] = deque()
+        self._requests: deque[tuple[_Target, Publication]] = deque()
         self._bytes = 0
 
     def __bool__(self) -> bool:
-        return bool(self._reads)
+        return bool(self._requests)
 
-    def add(self, read: _Read) -> None:
+    def add(self, target: _Target, message: Publication) -> None:
         if self._bytes < limits.READS_WAITING_BYTES:
-            self._reads.append(read)
-            self._bytes += limits.READ_OVERHEAD_BYTES + read[1].size
+            self._requests.append((target, message))
+            self._bytes += limits.READ_OVERHEAD_BYTES + message.size
 
-    def pop(self) -> _Read:
-        read = self._reads.popleft()
-        self._bytes -= limits.READ_OVERHEAD_BYTES + read[1].size
-        return read
+    def pop(self) -> tuple[_Target, Publication]:
+        target, message = self._requests.popleft()
+        self._bytes -= limits.READ_OVERHEAD_BYTES + message.size
+        return target, message
 
 
 class ClusterActionHandler(Protocol):
@@ -100,25 +104,64 @@ class ApiRequests:
         self._cluster_actions = cluster_actions
         self._batches: deque[ReplyBatch] = deque()  # the first one is being sent
         self._batch_request_bytes = 0
-        self._reads = _ReadQueue()  # waiting for a later iteration
-        self._blocked_reads = _ReadQueue()  # waiting for a slow peer to catch up
+        self._reads = _RequestQueue[StreamReplica]()  # waiting for a later iteration
+        self._blocked_reads = _RequestQueue[StreamReplica]()  # waiting for a slow peer to catch up
+        self._waiting = _RequestQueue[ApiRoute]()  # other requests, waiting for a later iteration
+        self._spent_count = self._spent_bytes = 0  # of this iteration's budget for those
 
     def handle(self, message: Publication) -> None:
         """Execute an API request. A message read first waits for leadership to be confirmed."""
         self._advisories.on_request(message)
-        replica = None
-        if self._view is not None:
-            stream = self._api.direct.find_read_stream(message.subject)
-            replica = self._replicas.get(stream.config.name) if stream is not None else None
-        if replica is None:
+        if self._view is None:
             self._execute_request(message)
-        else:
+            return
+        stream = self._api.direct.find_read_stream(message.subject)
+        replica = self._replicas.get(stream.config.name) if stream is not None else None
+        if replica is not None:
             replica.read(lambda: self._serve_or_queue_read(replica, message))
+        elif (self._waiting or not self._has_budget()) and (
+            route := resolve_route(message.subject)
+        ):
+            self._waiting.add(route, message)
+            self._timers.set(self, 0)
+        else:
+            self._execute_and_count(message)
+
+    def _has_budget(self) -> bool:
+        return (
+            self._spent_count < limits.REQUESTS_PER_ITERATION_COUNT
+            and self._spent_bytes < limits.REPLIES_PER_ITERATION_BYTES
+        )
+
+    def reset_budget(self) -> None:
+        """Renew the budget for requests other than reads. Call it once per iteration."""
+        self._spent_count = self._spent_bytes = 0
+
+    def _execute_and_count(self, message: Publication) -> None:
+        sent_before = self._replies.sent_bytes
+        self._spent_count += 1
+        self._execute_request(message)
+        self._spent_bytes += self._replies.sent_bytes - sent_before
+
+    def _execute_queued(self, route: ApiRoute, message: Publication) -> None:
+        """Execute a queued request, or reject it if leadership has moved in the meantime."""
+        if self._is_responsible(route):
+            self._execute_and_count(message)
+        elif message.reply:  # a forwarded request would be lost if there is no leader yet
+            self._spent_count += 1
+            rejection = self._api.reject(route.response_type, SYSTEM_UNAVAILABLE)
+            self._replies.send(message.reply, rejection)
+
+    def _is_responsible(self, route: ApiRoute) -> bool:
+        if route.scope is Scope.STREAM and route.stream in self._meta.machine.streams:
+            replica = self._replicas.get(route.stream)
+            return replica is not None and replica.is_leading and replica.group.is_serving
+        return self._meta.group.is_serving
 
     def _serve_or_queue_read(self, replica: StreamReplica, message: Publication) -> None:
         """Serve a read now, or queue it if this iteration's byte budget is spent."""
         if self._reads or self._replies.sent_bytes >= limits.DELIVERIES_PER_ITERATION_BYTES:
-            self._reads.add((replica, message))
+            self._reads.add(replica, message)
             self._timers.set(self, 0)
         else:
             self._serve_read(replica, message)
@@ -126,14 +169,14 @@ class ApiRequests:
     def resume(self) -> None:
         """Retry blocked reads after a slow peer catches up or disconnects."""
         while self._blocked_reads:
-            self._reads.add(self._blocked_reads.pop())
+            self._reads.add(*self._blocked_reads.pop())
         if self._reads:
             self._timers.set(self, 0)
 
     def _serve_read(self, replica: StreamReplica, message: Publication) -> None:
         """Serve a confirmed read, or forward it if leadership has moved in the meantime."""
         if message.is_peer_behind:
-            self._blocked_reads.add((replica, message))
+            self._blocked_reads.add(replica, message)
         elif replica.is_leading:
             self._execute_request(message)
         else:
@@ -173,12 +216,14 @@ class ApiRequests:
         self._timers.set(self, 0)
 
     def run_due_work(self) -> None:
-        """Send queued multi-part replies and serve queued reads, within the iteration's budget."""
+        """Send queued multi-part replies and serve queued requests, within the budgets."""
         self._replies.reset_count()
         self._send_batch_replies()
         while self._reads and self._replies.sent_bytes < limits.DELIVERIES_PER_ITERATION_BYTES:
             self._serve_read(*self._reads.pop())
-        if self._batches or self._reads:
+        while self._waiting and self._has_budget():
+            self._execute_queued(*self._waiting.pop())
+        if self._batches or self._reads or self._waiting:
             self._timers.set(self, 0)
 
     def _send_batch_replies(self) -> None:

@@ -1,4 +1,4 @@
-"""Backpressure for small requests with large replies, such as many gets of a large value."""
+"""Backpressure for small requests that are slow or have large replies, such as many large gets."""
 
 import json
 
@@ -10,6 +10,8 @@ from tests.support.cluster_harness import ClusterHarness
 
 DIRECT = ("$JS.API.DIRECT.GET.KV_b.$KV.b.k", b"")
 AS_JSON = ("$JS.API.STREAM.MSG.GET.KV_b", b'{"last_by_subj":"$KV.b.k"}')
+INFO = ("$JS.API.STREAM.INFO.KV_b", b"")
+NAMES = ("$JS.API.STREAM.NAMES", b"")
 
 
 @pytest.fixture
@@ -23,12 +25,12 @@ def servers(monkeypatch):
     return cluster
 
 
-def flood(servers, server, get_request, count):
+def flood(servers, server, request, count, *, after=b"", settle=True):
     """Connect a client and send `count` requests in one write."""
-    subject, body = get_request
+    subject, body = request
     conn = servers.client(server)
     line = f"PUB {subject} _I.flood {len(body)}\r\n".encode() + body + b"\r\n"
-    servers.send_raw(conn, b"SUB _I.flood 5\r\n" + line * count)
+    servers.send_raw(conn, b"SUB _I.flood 5\r\n" + after + line * count, settle=settle)
     return conn
 
 
@@ -44,13 +46,46 @@ def test_many_large_gets_do_not_drop_peer_link(servers, get_request):
     assert output.count(b"MSG _I.flood 5 ") == 100
 
 
-def test_queued_gets_are_bounded(servers, monkeypatch):
+@pytest.mark.parametrize("api_request", [DIRECT, INFO])
+def test_queued_requests_are_bounded(servers, monkeypatch, api_request):
     monkeypatch.setattr(limits, "READS_WAITING_BYTES", 20 * limits.READ_OVERHEAD_BYTES)
     leader = servers.leader("b")
-    conn = flood(servers, leader, DIRECT, 40)
+    conn = flood(servers, leader, api_request, 40)
     servers.wait(1)
     assert 20 <= servers.take_output(conn).count(b"MSG _I.flood 5 ") < 40
     assert json.loads(servers.ask(conn, "$JS.API.STREAM.INFO.KV_b"))["state"]["messages"] == 1
+
+
+@pytest.mark.parametrize(
+    ("limit", "value", "counts"),
+    [("REQUESTS_PER_ITERATION_COUNT", 2, [2, 2, 1]), ("REPLIES_PER_ITERATION_BYTES", 1, [1] * 5)],
+)
+def test_iteration_executes_limited_requests(servers, monkeypatch, limit, value, counts):
+    monkeypatch.setattr(limits, limit, value)
+    leader = servers.leader("b")
+    conn = flood(servers, leader, INFO, 5, settle=False)
+    for count in counts:
+        assert servers.take_output(conn).count(b"MSG _I.flood 5 ") == count
+        servers.iterate(leader)
+    assert servers.nodes[leader].deadline() > servers.now
+
+
+@pytest.mark.parametrize(
+    ("api_request", "change"),
+    [
+        (INFO, "STREAM.LEADER.STEPDOWN.KV_b"),
+        (INFO, "STREAM.DELETE.KV_b"),
+        (NAMES, "META.LEADER.STEPDOWN"),
+    ],
+)
+def test_each_queued_request_gets_one_reply_after_change(servers, monkeypatch, api_request, change):
+    monkeypatch.setattr(limits, "REQUESTS_PER_ITERATION_COUNT", 1)
+    leader = servers.leader("b") if api_request is INFO else servers.meta_leader()
+    conn = flood(servers, leader, api_request, 50, after=f"PUB $JS.API.{change} 0\r\n\r\n".encode())
+    servers.wait(2)
+    output = servers.take_output(conn)
+    assert output.count(b"MSG _I.flood 5 ") == 50
+    assert (b"stream not found" if "DELETE" in change else b"temporarily unavailable") in output
 
 
 @pytest.mark.parametrize("end", ["it catches up", "its link is lost"])
