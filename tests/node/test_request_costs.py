@@ -58,6 +58,9 @@ REQUESTS = {
     "next match": lambda server: call_api(
         server, "STREAM.MSG.GET.KV_b", seq=5, next_by_subj="$KV.b.>"
     ),
+    "new consumer": lambda server: call_api(
+        server, "CONSUMER.CREATE.KV_b.new", stream_name="KV_b", config={"deliver_policy": "new"}
+    ),
     "purge oldest": lambda server: call_api(server, "STREAM.PURGE.KV_b", seq=2),
     "update": lambda server: call_api(
         server, "STREAM.UPDATE.KV_b", **bucket_config(max_msgs_per_subject=5)
@@ -71,9 +74,9 @@ def test_cost_does_not_grow_with_other_keys(name):
     assert large < 1.1 * small
 
 
-@pytest.mark.parametrize("name", ["subscribe", "new key"])
+@pytest.mark.parametrize("name", ["subscribe", "new key", "new consumer"])
 def test_cost_does_not_grow_with_other_consumers(name):
     small, large = (
-        count_lines(REQUESTS[name], build_server(consumers=count)) for count in (1, 100)
+        count_lines(REQUESTS[name], build_server(consumers=count)) for count in (1, 300)
     )
     assert large < 1.1 * small

@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 from functools import partial
+from unittest.mock import create_autospec
 
 import pytest
 from nats.js.api import ConsumerConfig, DeliverPolicy
@@ -10,6 +11,7 @@ from nats.js.errors import APIError
 
 from kvcore import limits
 from kvcore.cluster import Cluster, run
+from kvcore.jetstream.consumer.registry import Consumers
 from kvcore.sim.simulation import Simulation
 
 SOON_S = 2  # less than nats-py needs to notice missing heartbeats
@@ -162,6 +164,28 @@ def test_step_downs_cost_no_watcher_its_place(limit_of_six, has_observer):
                 await kv.watch("k")
             assert await count_consumers(js) == 6
             assert (await js.consumer_info("KV_b", "idle")).name == "idle"
+
+    run(main)
+
+
+@pytest.mark.parametrize("limit_of_six", ["default"], indirect=True)
+def test_queued_restarts_share_one_scan_for_leftovers(limit_of_six, monkeypatch):
+    monkeypatch.setattr(limits, "REQUESTS_PER_ITERATION_COUNT", 1)
+
+    async def main():
+        async with Cluster.sim(3) as cluster:
+            _, kv = await create_bucket(cluster, **limit_of_six)
+            watchers = await open_watches(kv, 6)
+            await kv.put("k", b"old")
+            for watcher in watchers:
+                await watcher.updates(SOON_S)
+            scan = create_autospec(Consumers.list_ordered, side_effect=Consumers.list_ordered)
+            monkeypatch.setattr(Consumers, "list_ordered", scan)
+            await cluster.step_down("b")
+            await asyncio.sleep(0.5)
+            revision = await kv.put("k", b"v")
+            assert [(await each.updates(SOON_S)).revision for each in watchers] == [revision] * 6
+            assert 0 < scan.call_count < 6
 
     run(main)
 

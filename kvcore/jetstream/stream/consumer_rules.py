@@ -52,6 +52,11 @@ EPHEMERAL_DURABLE = ApiError(
 )
 
 
+def needs_other_consumers(stream: StreamConfig) -> bool:
+    """Return whether `admit` reads `others`, which are expensive to list in a burst."""
+    return stream.max_consumers > 0 or stream.retention == "workqueue"
+
+
 def admit(
     config_json: bytes,
     action: str,

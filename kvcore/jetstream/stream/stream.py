@@ -443,10 +443,11 @@ class Stream:
         if not is_unicode(command.name):
             return self._build_outcome(command, CommandRejected(errors.BAD_REQUEST))
         existing = self.consumers.get(command.name)
+        others = self.consumers if consumer_rules.needs_other_consumers(self.config) else {}
         admitted = consumer_rules.admit(
             command.config_json, command.action, self.config,
             existing.config if existing else None,
-            [record.config for name, record in self.consumers.items() if name != command.name],
+            [record.config for name, record in others.items() if name != command.name],
         )  # fmt: skip
         if isinstance(admitted, ApiError):
             return self._build_outcome(command, CommandRejected(admitted))

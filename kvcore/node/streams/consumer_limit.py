@@ -75,6 +75,8 @@ class ConsumerLimit:
         evicted = list(islice(candidates, excess))
         if is_explicit:
             return evicted
+        if is_restart:  # evict all leftovers, so that the next restarts of a burst need no scan
+            evicted = list(dict.fromkeys([*evicted, *self._iter_evictable(watches, now)]))
         if count - len(evicted) >= limits.DEFAULT_CONSUMERS_HARD_COUNT:
             return None
         return evicted if is_restart or self._count_leftovers(watches, now) >= excess else None
