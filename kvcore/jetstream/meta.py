@@ -222,12 +222,9 @@ class Meta:
         """Return an error if the stream forms a source cycle or overlaps another's subjects."""
         if forms_cycle(config, {name: other.config for name, other in self.streams.items()}):
             return CYCLE
-        for name, other in self.streams.items():
-            if name != config.name and subjects.first_overlap(
-                config.subjects, other.config.subjects
-            ):
-                return errors.SUBJECTS_OVERLAP
-        return None
+        others = [other.config for name, other in self.streams.items() if name != config.name]
+        taken = [subject for other in others for subject in other.subjects]
+        return errors.SUBJECTS_OVERLAP if subjects.any_overlap(config.subjects, taken) else None
 
     def _inherit_mirror_direct(self, config: StreamConfig) -> StreamConfig:
         """Enable `mirror_direct` on a mirror whose origin allows direct gets."""

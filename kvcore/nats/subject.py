@@ -80,7 +80,7 @@ def overlaps(a: str, b: str) -> bool:
 
 def first_overlap(patterns: Sequence[str], others: Sequence[str]) -> tuple[str, str] | None:
     """Return the first overlapping pair with one pattern from each list, or None."""
-    if not _any_overlap(patterns, others):
+    if not any_overlap(patterns, others):
         return None
     for pattern in patterns:
         if pattern in others and not has_wildcard(pattern):
@@ -88,10 +88,10 @@ def first_overlap(patterns: Sequence[str], others: Sequence[str]) -> tuple[str, 
         for other in others:
             if overlaps(pattern, other):
                 return pattern, other
-    raise AssertionError("_any_overlap reported an overlap, but no pair overlaps")
+    raise AssertionError("any_overlap reported an overlap, but no pair overlaps")
 
 
-def _any_overlap(patterns: Sequence[str], others: Sequence[str]) -> bool:
+def any_overlap(patterns: Sequence[str], others: Sequence[str]) -> bool:
     """Return whether the lists overlap, grouping by token to avoid comparing every pair."""
     pending = [
         ([pattern.split(".") for pattern in patterns], [other.split(".") for other in others], 0)
