@@ -67,6 +67,7 @@ from msgspec.structs import replace
 
 from kvcore.custom_code import CustomCodeError, custom_code, from_numpy
 from kvcore.limits import Nanos
+from kvcore.raft.append_limit import AppendLimit
 from kvcore.raft.core import Raft, mark_durable, next_ready
 from kvcore.raft.entry import Entry, EntryKind, HardState, Members
 from kvcore.raft.messages import (
@@ -257,11 +258,12 @@ class CustomRaft(Raft):
     disk was wiped has forgotten its votes and acks, so it gets no `Consensus` and stays silent.
     """
 
-    __slots__ = ("_consensus", "_outputs", "_proposed", "_settled_term", "_wanted_commit")
+    __slots__ = ("_consensus", "_limit", "_outputs", "_proposed", "_settled_term", "_wanted_commit")
     shares_heartbeats = False
 
     def __init__(self, make: MakeConsensus, state: State, rng: Random, now: Nanos) -> None:
         super().__init__(state, PAPER, rng=rng, now=now)
+        self._limit = AppendLimit()
         self._outputs = 0  # consecutive non-empty results of `ready`
         self._proposed = 0  # the last index that `propose` returned
         self._settled_term = state.hard.term  # its campaigns up to this term are over
@@ -294,15 +296,17 @@ class CustomRaft(Raft):
         member.now = member.last_contact[message.sender] = now
         if self._consensus is None:
             return
+        if isinstance(message, AppendReply) and message.is_success and message.term == self.term:
+            if (progress := member.progress_of(message.sender)) is not None:
+                member.put_progress(replace(progress, match=max(progress.match, message.index)))
+            if self._limit.is_partial(message):
+                return
         if self.role is Role.LEADER and message.term > self.term:
             member.report("step-down", reason="saw a higher term")  # in case it steps down now
         with custom_code(NotLeader):
             self._consensus.step(message, now)
             if self._consensus.leader == message.sender:
                 member.last_leader_contact = now
-        progress = member.progress_of(message.sender)
-        if progress is not None and isinstance(message, AppendReply) and message.is_success:
-            member.put_progress(replace(progress, match=max(progress.match, message.index)))
 
     def deadline(self) -> Nanos | None:
         """Return the custom class's next timer deadline, in nanoseconds."""
@@ -376,6 +380,8 @@ class CustomRaft(Raft):
         ready = next_ready(self._member)
         if ready is None and self.role is Role.LEADER and not was_leader:
             return self.ready()  # Collect the no-op that `_update_role` has just proposed.
+        if ready is None:
+            self._limit.reset_budgets()
         self._outputs = 0 if ready is None else self._outputs + 1
         if self._outputs > _MAX_OUTPUTS:
             raise CustomCodeError(
@@ -408,10 +414,17 @@ class CustomRaft(Raft):
                 _check_fields(message)
                 if message.sender != self._member.state.server:
                     raise CustomCodeError(f"`sender` is {message.sender!r}, not this server's name")
-                self._member.outbox_after_sync.append((to, _coerce_fields(message)))
+                self._queue_message(to, _coerce_fields(message))
             case _:
                 text = f"`messages` has {addressed!r}, not (another server, message)"
                 raise CustomCodeError(text)
+
+    def _queue_message(self, to: str, message: Message | None) -> None:
+        if isinstance(message, AppendEntries):
+            progress = self._member.progress_of(to)
+            message = self._limit.fit(to, message, progress.match if progress is not None else 0)
+        if message is not None:
+            self._member.outbox_after_sync.append((to, message))
 
     def _write(self, entries: tuple[Entry, ...]) -> None:
         member, state = self._member, self._member.state

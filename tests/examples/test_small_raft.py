@@ -13,6 +13,7 @@ import nats.errors
 import pytest
 from nats.js.errors import APIError
 
+from kvcore import limits
 from kvcore.cluster.remote import run_and_close
 from kvcore.lab import Cluster
 from kvcore.raft.kvcore_raft import KvcoreRaft
@@ -20,6 +21,8 @@ from kvcore.server.config.load_class import LoadError, load_class
 from kvcore.sim.hosts import process
 from kvcore.sim.simulation import Simulation
 from kvcore.verify.fault_run import FaultRunConfig, fault_run
+from kvcourse.exercises.build5_raft.a_full_raft import RaftPipelined, RaftResendsUnacked
+from tests.support.cluster_harness import ClusterHarness
 from tests.support.real_cluster import cluster
 from tests.support.retry import retry_until_available
 from tests.support.seeds import seeds
@@ -58,6 +61,44 @@ async def eventually_get(kv):
                 return await kv.get("a")
             except nats.errors.Error:
                 await asyncio.sleep(PAUSE_S)
+
+
+class MatchesReplies(RaftResendsUnacked):
+    """Passes b5a, and requires each successful reply to name the end of a message that it sent."""
+
+    def __init__(self, start):
+        super().__init__(start)
+        self.ends = set()
+
+    def send_entries(self, follower):
+        self.ends.add((follower, len(self.log)))
+        super().send_entries(follower)
+
+    def on_append_reply(self, reply):
+        assert not reply.is_success or (reply.sender, reply.index) in self.ends
+        super().on_append_reply(reply)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "consensus", [SmallRaft, RaftPipelined, RaftResendsUnacked, MatchesReplies]
+)
+@pytest.mark.parametrize(("count", "size"), [(20, 30_000), (1200, 100)])
+def test_follower_catches_up_from_large_backlog(monkeypatch, consensus, count, size):
+    monkeypatch.setattr(limits, "APPEND_BYTES", 20_000)
+    monkeypatch.setattr(limits, "PEER_FRAME_BYTES", 80_000)
+    monkeypatch.setattr(limits, "PEER_PENDING_BYTES", 120_000)
+    servers = ClusterHarness(3, consensus=consensus)
+    servers.create("b")
+    leader, behind = servers.leader("b"), servers.follower("b")
+    servers.crash(behind)
+    conn = servers.client(leader)
+    for _ in range(count):
+        servers.send(conn, "$KV.b.k", bytes(size))
+    servers.crash(leader)
+    servers.restart(behind)  # nothing commits until it has caught up
+    leader = servers.until(lambda: servers.leader("b"))
+    assert servers.put(servers.client(leader), "b", "k", b"v")["seq"] == count + 1
 
 
 def test_reads_lost_in_partition_do_not_delay_reelected_leader():

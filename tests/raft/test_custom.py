@@ -9,9 +9,12 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from kvcore import limits
+from kvcore.raft.append_limit import AppendLimit
 from kvcore.raft.codec import decode_message, encode_message
 from kvcore.raft.custom import (
     AppendEntries,
+    AppendReply,
     CustomCodeError,
     CustomRaft,
     HardState,
@@ -147,6 +150,19 @@ def test_accepts_lists_of_entries_and_copies_them(adapter):
     ready = raft.ready()
     entries.clear()
     assert ready.entries == ready.send_after_persist[0][1].entries == (entry,)
+
+
+def test_follower_gets_one_part_of_large_message_per_iteration():
+    entries = tuple(new_entry(index, 1, bytes(limits.APPEND_BYTES)) for index in (2, 3))
+    limit, reply = AppendLimit(), AppendReply("n2", 1, is_success=True, index=2)
+    large, part = (
+        AppendEntries("n1", 1, 1, 1, entries, 3),
+        AppendEntries("n1", 1, 1, 1, entries[:1], 2),
+    )
+    assert [limit.fit(to, large, match=0) for to in ("n2", "n2", "n3")] == [part, None, part]
+    assert limit.is_partial(reply)
+    limit.fit("n2", AppendEntries("n1", 1, 2, 1), match=2)  # a heartbeat, which gets the same reply
+    assert not limit.is_partial(reply)
 
 
 @pytest.mark.parametrize("arguments", [(2, b"x", 1), (b"x", 2, 1), (2, 1, "x")])
