@@ -25,11 +25,12 @@ from kvcore.trace import Trace
 FAILED_REQUEST = "a bug in kvcore failed a request"
 _FAILED_REQUEST_LENGTH = 300  # the exception may quote the request
 
-_LATENCY_WARNINGS = {
+_WARNINGS = {
     "disk-latency": "The disk is slow: fsync takes {ms} ms, which delays writes and elections. "
     "Reduce other I/O on this disk, or move the store directory to a faster one.",
     "link-latency": "The link to {server} is slow: a round trip takes {ms} ms, which delays writes "
     "and failover. Check the network and the CPU load of both servers.",
+    "peer-oversize": "Dropped a frame of {bytes} bytes for {peer}: it exceeds the size limit.",
 }
 
 
@@ -84,8 +85,8 @@ class LogWriter:
             stream = record.fields["stream"]
             self.info(f"JetStream cluster new stream leader for '{ACCOUNT} > {stream}'")
             return
-        if record.kind in _LATENCY_WARNINGS:
-            self.warn(_LATENCY_WARNINGS[record.kind].format_map(record.fields))
+        if record.kind in _WARNINGS:
+            self.warn(_WARNINGS[record.kind].format_map(record.fields))
             return
         details = ", ".join(f"{name} {value}" for name, value in record.fields.items())
         self._write_line("WRN", f"{record.kind}: {details}")

@@ -9,6 +9,7 @@ from kvcore.jetstream.stream.sources import OriginBatch
 from kvcore.node.io import PeerConnected
 from kvcore.node.routing.protocol import CopyReply, GroupMessage, LeaveRequest, StreamsQuery
 from kvcore.raft.entry import CodecError
+from kvcore.trace import ALWAYS_LOGGED_KINDS
 from tests.support.node_harness import NodeHarness
 from tests.support.route_harness import RouteHarness
 
@@ -85,9 +86,12 @@ def test_oversized_frame_is_dropped_without_closing_link(monkeypatch):
     servers.iterate("a")
     servers.settle()
     assert received == [("a", GroupMessage(1, bytes(900)))]
-    assert servers.unlinked == []
-    kinds = [record.kind for record in servers.records if record.server == "a"]
-    assert kinds.count("peer-oversize") == 2
+    servers.now += limits.OVERSIZE_WARNING_INTERVAL_NS
+    servers.send_raw(subscriber := servers.client("b"), b"SUB large 1\r\n")
+    servers.publish(servers.client("a"), "large", bytes(1000))
+    assert (servers.take_output(subscriber), servers.unlinked) == (b"", [])
+    kinds = [record.kind for record in servers.records if record.kind in ALWAYS_LOGGED_KINDS]
+    assert kinds == ["peer-oversize"] * 2  # one per interval
 
 
 def test_undecodable_raft_message_closes_link():

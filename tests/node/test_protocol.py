@@ -34,6 +34,7 @@ from kvcore.node.routing.protocol import (
     StreamsReply,
     encode_frame,
     encode_routed,
+    is_oversized,
 )
 from kvcore.node.routing.routes import build_hello
 from kvcore.raft.messages import IdleHeartbeat
@@ -145,7 +146,7 @@ def test_frame_size_limit_is_exact():
     largest = limits.PEER_FRAME_BYTES + 4 - overhead
     assert len(encode(largest)) == limits.PEER_FRAME_BYTES + 4
     assert read([encode(largest)])[1] == ""
-    assert encode(largest + 1) is None
+    assert [is_oversized(encode(size)) for size in (largest, largest + 1)] == [False, True]
 
 
 @pytest.mark.parametrize("field", ["to", "subject", "reply"])

@@ -243,11 +243,15 @@ def encode_frame(frame: Frame) -> bytes:
 
 
 def encode_routed(message: RoutedMessage) -> bytes | None:
-    """Encode a message, or return None if it is too large or a subject contains whitespace."""
+    """Encode a message, or return None if a subject contains whitespace."""
     if has_whitespace(message.to, message.subject, message.reply):
         return None
-    data = encode_frame(message)
-    return data if len(data) - _LENGTH_BYTES <= limits.PEER_FRAME_BYTES else None
+    return encode_frame(message)
+
+
+def is_oversized(frame: bytes) -> bool:
+    """Return whether an encoded frame is so large that a peer would close the link."""
+    return len(frame) - _LENGTH_BYTES > limits.PEER_FRAME_BYTES
 
 
 def has_whitespace(*names: str) -> bool:

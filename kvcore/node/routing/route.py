@@ -9,11 +9,12 @@ immediately (`is_closed`), and are then removed in batches. Interest is also sen
 batches.
 """
 
+from collections.abc import Callable
 from typing import TypeAlias
 
 from kvcore import limits
 from kvcore.limits import Nanos
-from kvcore.node.routing.protocol import FrameReader, Hello
+from kvcore.node.routing.protocol import FrameReader, Hello, is_oversized
 
 InterestKey: TypeAlias = tuple[bool, str, str]  # (is_server, queue, subject)
 
@@ -30,6 +31,7 @@ class Route:
         "is_behind",
         "is_closed",
         "is_overrun",
+        "on_oversize",
         "out",
         "out_bytes",
         "out_msgs",
@@ -40,9 +42,12 @@ class Route:
         "unannounced",
     )
 
-    def __init__(self, peer: str, dirty: "list[Route]", now: Nanos) -> None:
+    def __init__(
+        self, peer: str, dirty: "list[Route]", now: Nanos, on_oversize: Callable[[str, int], None]
+    ) -> None:
         self.peer = peer
         self.dirty = dirty
+        self.on_oversize = on_oversize  # receives the peer and the size of a dropped frame
         self.since = now
         self.reader = FrameReader()
         self.hello: Hello | None = None  # the peer's latest HELLO
@@ -77,9 +82,16 @@ class Route:
             self.out.clear()
         return not self.is_overrun
 
+    def write_unless_oversized(self, frame: bytes) -> bool:
+        """Like `write`, but drop and report a frame that exceeds the size limit."""
+        if is_oversized(frame):
+            self.on_oversize(self.peer, len(frame))
+            return False
+        return self.write(frame)
+
     def write_message(self, frame: bytes, size: int) -> bool:
         """Queue a routed message and count it in the stats; return whether it was accepted."""
-        if not self.write(frame):
+        if not self.write_unless_oversized(frame):
             return False
         self.out_msgs += 1
         self.out_bytes += size

@@ -99,6 +99,7 @@ class Routes:
         self._resolved = dict.fromkeys(config.cluster.routes if config.cluster else (), "")
         self._dirty: list[Route] = []
         self._unlinks: dict[str, None] = {}
+        self._warn_after = clock.now
 
     @property
     def _remote(self) -> RemoteInterest:
@@ -233,13 +234,13 @@ class Routes:
 
     def _send_frame(self, peer: str, frame: Frame) -> None:
         link = self.links.get(peer)
-        if link is None or link.hello is None:
-            return
-        data = protocol.encode_frame(frame)
-        if len(data) > limits.PEER_FRAME_BYTES:  # the peer would close the link
-            self._record_event("peer-oversize", peer=peer, bytes=len(data))
-        else:
-            link.write(data)
+        if link is not None and link.hello is not None:
+            link.write_unless_oversized(protocol.encode_frame(frame))
+
+    def _warn_oversize(self, peer: str, size: int) -> None:
+        if self._clock.now >= self._warn_after:  # a sender may repeat the frame on every heartbeat
+            self._warn_after = self._clock.now + limits.OVERSIZE_WARNING_INTERVAL_NS
+            self._record_event("peer-oversize", peer=peer, bytes=size)
 
     # Incoming frames.
 
@@ -249,7 +250,7 @@ class Routes:
         self._unlinks.pop(peer, None)
         if peer in self.links:
             self._remove_link(self.links[peer], "replaced by a new link")
-        link = self.links[peer] = Route(peer, self._dirty, self._clock.now)
+        link = self.links[peer] = Route(peer, self._dirty, self._clock.now, self._warn_oversize)
         self._remote.add_link(link)
         self.latency.add_link(peer)
         link.write(protocol.encode_frame(self.me))
