@@ -48,6 +48,8 @@ SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     "limits.FLOW_WINDOW_MAX_BYTES": (2000, 8000),
     "limits.INTEREST_CACHE_COUNT": (2,),
     "limits.INTEREST_PER_ITERATION_COUNT": (1, 3),
+    "limits.REPLIES_PER_ITERATION_BYTES": (1, 2000),
+    "limits.REQUESTS_PER_ITERATION_COUNT": (1, 2),
     "limits.SEARCH_SLICE_COUNT": (1, 2, 5),
     "limits.SEARCHED_PER_ITERATION_COUNT": (1, 4),
     "jetstream.consumer.backlog.CHUNK_LENGTH": (1, 3),
