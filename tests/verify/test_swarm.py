@@ -67,6 +67,7 @@ def test_every_fault_type_is_enabled_in_some_runs_only():
 @pytest.mark.slow
 def test_command_line_repeats_a_swarm_run(capsys):
     outcome = fault_run(1, draw_config(1))
+    assert outcome.config.thresholds
     command, faults, _ = outcome.command.split('"')
     assert command == "kvcore sim --swarm --seed 1 --faults "
     assert sim(1, faults, is_swarm=True) == 0
