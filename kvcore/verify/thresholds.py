@@ -58,7 +58,6 @@ SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     "jetstream.consumer.registry._SLACK_COUNT": (0,),
     "jetstream.consumer.shared_search._FEW_SUBJECTS_COUNT": (0, 3),
     "jetstream.stream.expiry._SLACK_COUNT": (0,),
-    "jetstream.stream.messages.PROBE_COUNT": (1, 2),
     "jetstream.stream.messages._SUBJECT_SCAN_RATIO": (0, 1),
 }
 
