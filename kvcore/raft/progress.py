@@ -42,7 +42,6 @@ class SnapshotProgress(FrozenStruct):
     members: bytes = b""
     offset: int = 0
     is_requested: bool = False  # the chunk at `offset` was requested from the host
-    is_lost: bool = False  # the link has closed: resend that chunk once the follower replies
 
 
 class Progress(FrozenStruct):
@@ -60,6 +59,7 @@ class Progress(FrozenStruct):
     recover_to: int = -1  # after log loss, the index it must reach to count again; otherwise -1
     nonce: int = 0  # while it rejoins without its term and vote, the nonce in its replies
     sending: SnapshotProgress = SnapshotProgress()
+    is_disconnected: bool = False  # its link has closed, and it has not replied since
 
     @property
     def quorum_match(self) -> int:
@@ -95,10 +95,11 @@ class Progress(FrozenStruct):
     def disconnected(self) -> "Progress":
         """Return the progress after the link closed, which loses the messages in flight."""
         if self.mode is Mode.SNAPSHOT:
-            return replace(self, sending=replace(self.sending, is_lost=True))
+            sending = replace(self.sending, is_requested=False)
+            return replace(self, sending=sending, is_disconnected=True)
         # Probe from `next`. The follower may have far more than `match`, which is 0 until its first
         # reply in this term, and probing below the start of the log would cause a snapshot.
-        return self.probing(self.next)
+        return replace(self.probing(self.next), is_disconnected=True)
 
     def needing_snapshot(self) -> "Progress":
         """Return a copy in SNAPSHOT mode, positioned before the first chunk."""

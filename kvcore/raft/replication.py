@@ -52,7 +52,8 @@ def _replicate_to(
         # The entries it needs have been compacted.
         progress = progress.needing_snapshot()
     if progress.mode is Mode.SNAPSHOT:
-        if not progress.sending.is_requested and member.is_responsive(progress.name):
+        is_reachable = member.is_responsive(progress.name) and not progress.is_disconnected
+        if is_reachable and not progress.sending.is_requested:
             sending = progress.sending
             member.chunk_requests.append((progress.name, sending.last, sending.offset))
             progress = replace(progress, sending=replace(sending, is_requested=True))
@@ -298,6 +299,9 @@ def on_append_reply(member: Member, reply: AppendReply) -> None:
     if progress is None:
         return  # the sender was removed from the group
     member.last_contact[reply.sender] = member.now
+    if progress.is_disconnected:
+        progress, member.needs_flush = replace(progress, is_disconnected=False), True
+        member.put_progress(progress)
     if _skip_diverged_reply(member, progress, reply):
         return
     before, progress = progress, _track_recovery(member, progress, reply)
@@ -311,8 +315,6 @@ def on_append_reply(member: Member, reply: AppendReply) -> None:
         progress = progress.probing(match_hint + 1)
     if progress.mode is Mode.SNAPSHOT and progress.match >= max(1, member.state.log.base):
         progress = progress.probing(progress.match + 1)
-    if (sending := progress.sending).is_lost:
-        progress = replace(progress, sending=replace(sending, is_lost=False, is_requested=False))
     if reply.round > progress.round:
         progress = replace(progress, round=reply.round)
     if progress is before:
