@@ -106,7 +106,8 @@ class ApiRequests:
         self._batch_request_bytes = 0
         self._reads = _RequestQueue[StreamReplica]()  # waiting for a later iteration
         self._blocked_reads = _RequestQueue[StreamReplica]()  # waiting for a slow peer to catch up
-        self._waiting = _RequestQueue[ApiRoute]()  # other requests, waiting for a later iteration
+        # Other requests that wait for a later iteration, and whether their stream was missing.
+        self._waiting = _RequestQueue[tuple[ApiRoute, bool]]()
         self._spent_count = self._spent_bytes = 0  # of this iteration's budget for those
 
     def handle(self, message: Publication) -> None:
@@ -122,7 +123,7 @@ class ApiRequests:
         elif (self._waiting or not self._has_budget()) and (
             route := resolve_route(message.subject)
         ):
-            self._waiting.add(route, message)
+            self._waiting.add((route, self._is_stream_missing(route)), message)
             self._timers.set(self, 0)
         else:
             self._execute_and_count(message)
@@ -143,20 +144,25 @@ class ApiRequests:
         self._execute_request(message)
         self._spent_bytes += self._replies.sent_bytes - sent_before
 
-    def _execute_queued(self, route: ApiRoute, message: Publication) -> None:
+    def _execute_queued(self, route: ApiRoute, message: Publication, *, was_missing: bool) -> None:
         """Execute a queued request, or reject it if leadership has moved in the meantime."""
-        if self._is_responsible(route):
+        # Any server can reply "stream not found" if that was true while the request waited.
+        if self._is_responsible(route) or was_missing or self._is_stream_missing(route):
             self._execute_and_count(message)
-        elif message.reply:  # a forwarded request would be lost if there is no leader yet
+        elif message.reply:  # don't forward it, because there may be no new leader yet
             self._spent_count += 1
             rejection = self._api.reject(route.response_type, SYSTEM_UNAVAILABLE)
             self._replies.send(message.reply, rejection)
 
     def _is_responsible(self, route: ApiRoute) -> bool:
-        if route.scope is Scope.STREAM and route.stream in self._meta.machine.streams:
+        if route.scope is Scope.STREAM:
             replica = self._replicas.get(route.stream)
             return replica is not None and replica.is_leading and replica.group.is_serving
         return self._meta.group.is_serving
+
+    def _is_stream_missing(self, route: ApiRoute) -> bool:
+        is_assigned = route.stream in self._meta.machine.streams
+        return route.scope is Scope.STREAM and not (is_assigned or self._replicas.get(route.stream))
 
     def _serve_or_queue_read(self, replica: StreamReplica, message: Publication) -> None:
         """Serve a read now, or queue it if this iteration's byte budget is spent."""
@@ -222,7 +228,8 @@ class ApiRequests:
         while self._reads and self._replies.sent_bytes < limits.DELIVERIES_PER_ITERATION_BYTES:
             self._serve_read(*self._reads.pop())
         while self._waiting and self._has_budget():
-            self._execute_queued(*self._waiting.pop())
+            (route, was_missing), message = self._waiting.pop()
+            self._execute_queued(route, message, was_missing=was_missing)
         if self._batches or self._reads or self._waiting:
             self._timers.set(self, 0)
 

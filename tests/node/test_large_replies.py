@@ -88,6 +88,17 @@ def test_each_queued_request_gets_one_reply_after_change(servers, monkeypatch, a
     assert (b"stream not found" if "DELETE" in change else b"temporarily unavailable") in output
 
 
+def test_requests_queued_during_creation_are_not_rejected(servers, monkeypatch):
+    monkeypatch.setattr(limits, "REQUESTS_PER_ITERATION_COUNT", 1)
+    create = b"PUB $JS.API.STREAM.CREATE.S 29\r\n" + b'{"name":"S","num_replicas":3}\r\n'
+    conn = flood(servers, servers.meta_leader(), ("$JS.API.STREAM.INFO.S", b""), 50, after=create)
+    servers.wait(2)
+    output = servers.take_output(conn)
+    assert "error" not in servers.call_api("a", "STREAM.INFO.S")
+    assert output.count(b"MSG _I.flood 5 ") == 50
+    assert b"temporarily unavailable" not in output
+
+
 @pytest.mark.parametrize("end", ["it catches up", "its link is lost"])
 def test_gets_wait_for_slow_peer(servers, end):
     leader, other = servers.leader("b"), servers.follower("b")
