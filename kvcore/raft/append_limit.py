@@ -2,10 +2,10 @@
 
 A class may send a whole backlog at once, but a link limits the size of a frame and of its buffer.
 So each follower gets `limits.APPEND_BYTES` of entries per event-loop iteration. Of a larger
-message, it gets the first part that it lacks, and the next part when the class sends again.
+message, it gets the first part that it lacks, and the next part when it has acknowledged that one.
 
-The class gets a successful reply only for the last part. To the leader, the earlier attempts look
-like lost messages, which every Raft must tolerate.
+The class gets a successful reply only for the last part. To the class, the message is merely
+delayed or lost, which every Raft must tolerate.
 """
 
 from msgspec.structs import replace
@@ -21,6 +21,7 @@ class AppendLimit:
     def __init__(self) -> None:
         self._spent_bytes: dict[str, int] = {}  # by follower, in this iteration
         self._cuts: set[tuple[str, int]] = set()  # (follower, last index) of each partial message
+        self.unfinished: dict[str, AppendEntries] = {}  # by follower: the latest that did not fit
 
     def reset_budgets(self) -> None:
         """Start a new event-loop iteration."""
@@ -30,8 +31,10 @@ class AppendLimit:
         """Return the part to send now, if any, to a follower whose match index is `match`."""
         previous, entries = message.previous_index, message.entries
         spent = self._spent_bytes.get(to, 0)
-        if entries and spent >= limits.APPEND_BYTES:
-            return None
+        if has_entries := bool(entries):
+            self.unfinished[to] = message
+            if spent >= limits.APPEND_BYTES:
+                return None
         is_large = spent + sum(ENTRY_BYTES + len(e.data) for e in entries) > limits.APPEND_BYTES
         if is_large and (skipped := min(match - previous, len(entries))) > 0:
             term = entries[skipped - 1].term
@@ -43,6 +46,8 @@ class AppendLimit:
                 self._cuts.add((to, previous + count))
                 commit = min(message.commit, previous + count)
                 return replace(message, entries=entries[:count], commit=commit)
+        if has_entries:
+            del self.unfinished[to]
         self._cuts.discard((to, previous + len(entries)))
         return message
 

@@ -41,7 +41,8 @@ The messages are those of the Raft paper:
 `messages` holds (recipient, message) pairs. `entries` is a list or tuple; an entry has `index`,
 `term` and `data`; create one with `new_entry(index, term, command)`. `AppendReply.is_success` is
 the paper's `success`. On success, `index` is the last entry that matches the leader's log; on
-rejection, it is the last index at which the two logs may match.
+rejection, it is the last index at which the two logs may match. kvcore delivers more than 1 MiB of
+entries in parts, and passes on only the last part's acknowledgment.
 
 `HardState(term, voted_for)` is the state that Raft persists in addition to the log. `now` and
 `deadline()` are in nanoseconds: 50 ms is 50_000_000. The log is never empty: its first entry lists
@@ -297,9 +298,9 @@ class CustomRaft(Raft):
         if self._consensus is None:
             return
         if isinstance(message, AppendReply) and message.is_success and message.term == self.term:
-            if (progress := member.progress_of(message.sender)) is not None:
-                member.put_progress(replace(progress, match=max(progress.match, message.index)))
-            if self._limit.is_partial(message):
+            is_partial = self._limit.is_partial(message)
+            self._advance_match(message.sender, message.index)
+            if is_partial:
                 return
         if self.role is Role.LEADER and message.term > self.term:
             member.report("step-down", reason="saw a higher term")  # in case it steps down now
@@ -307,6 +308,15 @@ class CustomRaft(Raft):
             self._consensus.step(message, now)
             if self._consensus.leader == message.sender:
                 member.last_leader_contact = now
+
+    def _advance_match(self, follower: str, index: int) -> None:
+        """Record a follower's progress, and send it the next part of a large message."""
+        progress = self._member.progress_of(follower)
+        if progress is not None and index > progress.match:
+            self._member.put_progress(replace(progress, match=index))
+            unfinished = self._limit.unfinished.pop(follower, None)
+            if unfinished is not None and unfinished.term == self.term:
+                self._queue_message(follower, unfinished)
 
     def deadline(self) -> Nanos | None:
         """Return the custom class's next timer deadline, in nanoseconds."""

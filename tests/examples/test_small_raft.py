@@ -83,7 +83,7 @@ class MatchesReplies(RaftResendsUnacked):
 @pytest.mark.parametrize(
     "consensus", [SmallRaft, RaftPipelined, RaftResendsUnacked, MatchesReplies]
 )
-@pytest.mark.parametrize(("count", "size"), [(20, 30_000), (1200, 100)])
+@pytest.mark.parametrize(("count", "size"), [(60, 30_000), (1200, 100)])
 def test_follower_catches_up_from_large_backlog(monkeypatch, consensus, count, size):
     monkeypatch.setattr(limits, "APPEND_BYTES", 20_000)
     monkeypatch.setattr(limits, "PEER_FRAME_BYTES", 80_000)
@@ -97,7 +97,7 @@ def test_follower_catches_up_from_large_backlog(monkeypatch, consensus, count, s
         servers.send(conn, "$KV.b.k", bytes(size))
     servers.crash(leader)
     servers.restart(behind)  # nothing commits until it has caught up
-    leader = servers.until(lambda: servers.leader("b"))
+    leader = servers.until(lambda: servers.leader("b"), 2)  # too short for one part per heartbeat
     assert servers.put(servers.client(leader), "b", "k", b"v")["seq"] == count + 1
 
 
