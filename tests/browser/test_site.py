@@ -167,7 +167,8 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     page.locator(".kv-progress").wait_for(state="detached")
     lab.run(ASK_AFTER.format("inf"))
 
-    lab.js("await app.commands.execute('docmanager:save');")
+    # Wait for the autosave. A manual save that overlaps with it can open a conflict dialog.
+    lab.js("while (lesson.context.model.dirty) await new Promise(requestAnimationFrame);")
     count = len(notebooks()) + 2  # and the start page and the glossary
     assert f"{count} notebooks" in lab.run("from kvcore.lab import pack_work\npack_work()")
     packed = lab.js("return (await app.serviceManager.contents.get('work/work.zip')).size;")
