@@ -193,3 +193,6 @@ class TestInKernel:
             reply = kernel.type_at_prompts(function + arguments, "q")
             assert "left the debugger" in reply.stdout + reply.result
             assert not reply.error
+        kernel.run(edit_solution(key, "mine = 42; breakpoint(); pass"))
+        reply = kernel.type_at_prompts(f"replay{arguments}", "p -mine", "q")
+        assert "-42\n" in reply.stdout

@@ -1,6 +1,7 @@
 """Run one case of a check as plain Python, for `print`, `%debug` and debuggers."""
 
 import bdb
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -38,11 +39,28 @@ def interrupt_on_quit() -> Iterator[None]:
         module.BdbQuit, module.Bdb.set_quit, module.Bdb.set_trace = error_type, set_quit, set_trace
 
 
+@contextmanager
+def _enable_breakpoints() -> Iterator[None]:
+    """Make `breakpoint()` open pdb. In a kernel, it does nothing unless a debugger is attached."""
+    hook, debugpy = sys.breakpointhook, sys.modules.get("debugpy")
+    if debugpy is not None and not debugpy.is_client_connected():
+        sys.breakpointhook = sys.__breakpointhook__
+    try:
+        yield
+    finally:
+        sys.breakpointhook = hook
+
+
 def replay_case(case: CheckCase, learner: object) -> BaseException | None:
     """Run a case, print its events and its outcome, and return the error to raise, if any."""
     print_message(f"Replaying {case.title}")
     try:
-        with sandbox.prepare_run(learner), interrupt_on_quit(), echo_events():
+        with (
+            sandbox.prepare_run(learner),
+            interrupt_on_quit(),
+            _enable_breakpoints(),
+            echo_events(),
+        ):
             case.run(learner)
     except DebuggerQuit:
         print_message("You left the debugger.")

@@ -68,6 +68,9 @@ DEFAULT_HINTS = {
     "loop": "A loop never ends. What must change in each iteration, and does it?",
     "answer": "The receiver cannot process your last message. Is each field what you intended?",
     "endless": "Every message triggers another one. When should a server stop replying?",
+    "wrong_message": "Which lines handle or build this message? Entry i is log[i - 1].",
+    "violates_interface": "Your class violated the interface. See the `observed` line for details.",
+    "unexplained": "Many mistakes can cause this. In the replay, which event goes wrong first?",
 }
 
 
@@ -341,9 +344,9 @@ def show_trace(exercise_id: str) -> None:
 def replay(exercise_id: str, *answers: object) -> None:
     """Run the case on which the exercise's last `check` failed, as plain Python.
 
-    Use it with `print`, `%debug` or a debugger. You may edit your answer first. There is no time
-    limit, so interrupt the kernel to stop an infinite loop. Your progress is not affected.
-    Without `answers`, it runs those of that `check`.
+    Use it with `print`, `breakpoint()`, `%debug` or a debugger. You may edit your answer first.
+    There is no time limit, so interrupt the kernel to stop an infinite loop. Your progress is not
+    affected. Without `answers`, it runs those of that `check`.
 
     Raises:
         LookupError: The exercise does not exist.

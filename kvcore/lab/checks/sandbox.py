@@ -10,7 +10,8 @@ the running code to enforce two kinds of limit:
   inconclusive: the machine is slow or busy, and the failure reports the progress made.
 
 Machine load therefore cannot make a correct answer wrong. Once a limit is exceeded,
-KeyboardInterrupt is raised repeatedly until the code exits (`sampling.py`).
+KeyboardInterrupt is raised repeatedly until the code exits (`sampling.py`). An exception in the
+sampler stops the code in the same way, and is reported as a bug in the check.
 
 Time at a pdb prompt does not count toward any limit.
 
@@ -90,7 +91,7 @@ class _TimeLimiter:
         self.kind: FailureKind | None = None  # set once a limit is exceeded
         self.line = ""
         self.steps: tuple[str, ...] = ()
-        self.progress = ""
+        self.message = ""  # the progress if "busy", or the sampler's exception if "ours"
         self._began: Moment = outer._began if outer else Moment.now()  # noqa: SLF001
         self._calls: dict[FrameType, float] = {}  # sampled CPU seconds per call
         self._call: FrameType | None = None  # running at the previous sample
@@ -115,23 +116,33 @@ class _TimeLimiter:
         """Interrupt the running code if it has exceeded a limit."""
         if self._is_paused:
             return
-        CELL_PROGRESS.refresh_in_browser()
         now = Moment.now()
-        stack = traceback_text.extract_from_frame(frame, self.files, _run_limited.__code__)
-        if self.kind is None:
-            calls = (location[0] for location in stack if not _is_course_code(location[0]))
-            self.kind = self._check_limits(next(calls, None), now)
+        try:
+            self._is_paused = True  # On a busy machine, the next tick can arrive during this one.
+            CELL_PROGRESS.refresh_in_browser()
             if self.kind is None:
-                return
-            stack = stack or _get_await_stack(self.files)
-            self.progress = f"{_progress_callbacks[-1]()} passed" if _progress_callbacks else ""
-            self.line, self.steps = (
-                traceback_text.format_innermost(stack),
-                traceback_text.format_stack(stack),
-            )
-        if self._interrupted_at is None or self._interrupted_at.is_past(_CLEANUP_SECONDS, now):
+                self._record_exceeded_limit(frame, now)
+        except RecursionError:
+            pass  # The learner's calls left too little of the stack; the next sample may fit.
+        except Exception as error:  # noqa: BLE001 - it would surface in the learner's frame
+            if self.kind is None:
+                self.kind, self.message = "ours", _describe_error(error)
+        finally:
+            self._is_paused = False
+        last = self._interrupted_at
+        if self.kind is not None and (last is None or last.is_past(_CLEANUP_SECONDS, now)):
             self._interrupted_at = now
             interrupt(frame)
+
+    def _record_exceeded_limit(self, frame: FrameType | None, now: Moment) -> None:
+        stack = traceback_text.extract_from_frame(frame, self.files, _run_limited.__code__)
+        calls = (location[0] for location in stack if not _is_course_code(location[0]))
+        self.kind = self._check_limits(next(calls, None), now)
+        if self.kind is not None:
+            stack = stack or _get_await_stack(self.files)
+            self.message = f"{_progress_callbacks[-1]()} passed" if _progress_callbacks else ""
+            self.line = traceback_text.format_innermost(stack)
+            self.steps = traceback_text.format_stack(stack)
 
     @property
     def limit(self) -> str:
@@ -245,8 +256,8 @@ def run(
     try:
         with prepare_run(learner):
             result = _run_limited(body, learner, limiter)
-        if limiter.kind == "busy" and outer is not None:
-            outer.kind, outer.progress = "busy", limiter.progress
+        if limiter.kind in ("busy", "ours") and outer is not None:
+            outer.kind, outer.message = limiter.kind, limiter.message
             raise KeyboardInterrupt  # the outer `run` catches it
         return result
     finally:
@@ -286,7 +297,7 @@ def _run_limited(
             limiter.files
         )
         line = traceback_text.format_innermost(stack)
-        text = f"{type(error).__name__}: {error}".removesuffix(": ")
+        text = _describe_error(error)
         return Failure(
             _classify_error(error, line, learner),
             text,
@@ -297,9 +308,13 @@ def _run_limited(
     return ReturnedValue(value) if limiter.kind is None else _build_timeout_failure(limiter, None)
 
 
+def _describe_error(error: BaseException) -> str:
+    return f"{type(error).__name__}: {error}".removesuffix(": ")
+
+
 def _build_timeout_failure(limiter: _TimeLimiter, error: BaseException | None) -> Failure:
-    if limiter.kind == "busy":
-        return Failure("busy", limiter.progress)
+    if limiter.kind in ("busy", "ours"):
+        return Failure(limiter.kind, limiter.message)
     stack = traceback_text.extract_from_error(error, limiter.files) if error else []
     line, steps = (
         limiter.line or traceback_text.format_innermost(stack),
