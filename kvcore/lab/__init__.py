@@ -26,7 +26,7 @@ from kvcore.lab.scrolling import disable_scroll_anchoring
 from kvcore.lab.source import show_source
 from kvcore.lab.sweeps import sweep
 from kvcore.lab.work_archive import pack_work, unpack_work
-from kvcore.viz.figure import show_widget
+from kvcore.viz.figure import disable_math_in_dataframes, show_widget
 from kvcore.viz.plots import show_plot
 
 __all__ = [
@@ -61,6 +61,7 @@ SHELL.install()  # at import time, so that even the first cluster can be opened 
 
 if (_shell := running_ipython()) is not None:
     CELL_PROGRESS.install(_shell)
+    disable_math_in_dataframes(_shell)
     disable_scroll_anchoring()
     keep_output_in_cells(_shell)
 

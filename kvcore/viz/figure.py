@@ -37,7 +37,7 @@ class Table(FrozenStruct):
         head = "".join(f'<th scope="col">{escape(column)}</th>' for column in self.columns)
         rows = ("".join(f"<td>{escape(cell)}</td>" for cell in row) for row in self.rows)
         body = "".join(f"<tr>{cells}</tr>" for cells in rows)
-        return f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
+        return disable_math(f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>")
 
 
 class Picture(FrozenStruct):
@@ -64,6 +64,12 @@ class Picture(FrozenStruct):
 
     def _repr_mimebundle_(self, **_options: object) -> dict[str, str]:
         return {"text/html": self.html(), "text/plain": self.text()}
+
+
+def disable_math(html: str) -> str:
+    """Return HTML in which MathJax leaves text such as "$10 or $12" as it is."""
+    has_delimiter = "$" in html or "\\" in html
+    return f'<div class="tex2jax_ignore mathjax_ignore">{html}</div>' if has_delimiter else html
 
 
 def show(picture: object, *, alt: str = "") -> None:
@@ -103,7 +109,8 @@ def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
 
     Args:
         widget: Any widget. The still of an `ipywidgets.interactive` is its latest picture, and
-            its controls are laid out in a row, with their whole labels.
+            its controls are laid out in a row, with their whole labels. The picture is marked
+            as out of date while it does not belong to their positions.
         html: The still. It is shown with a note to run the cells again.
         text: The still for viewers that cannot render HTML.
 
@@ -114,7 +121,10 @@ def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
     from IPython.display import display
 
     if isinstance(widget, ipywidgets.interactive):
+        from kvcore.viz.stale_note import add_stale_note
+
         _arrange_controls(widget)
+        add_stale_note(widget)
     display(_bundle_view(widget), raw=True)
     still = WidgetStill(display(_bundle_still(html, text), raw=True, display_id=True))
     if isinstance(widget, ipywidgets.interactive):
@@ -127,6 +137,14 @@ def show_html(html: str, text: str) -> None:
     from IPython.display import display
 
     display({"text/html": html, "text/plain": text}, raw=True)
+
+
+def disable_math_in_dataframes(shell: Any) -> None:
+    """Make an IPython shell show the text of DataFrames literally, without importing pandas."""
+    shell.display_formatter.formatters["text/html"].for_type(
+        "pandas.DataFrame",
+        lambda table: disable_math(table._repr_html_() or "") or None,
+    )
 
 
 def _arrange_controls(interactive: Any) -> None:
@@ -144,7 +162,8 @@ def _bundle_view(widget: Any) -> dict[str, object]:
 
 
 def _bundle_still(html: str, text: str) -> dict[str, str]:
-    page = f'<div class="kv-still"><style>{_read_still_css()}</style>{html}{_STILL_NOTE}</div>'
+    content = disable_math(html) + _STILL_NOTE
+    page = f'<div class="kv-still"><style>{_read_still_css()}</style>{content}</div>'
     return {"text/html": page, "text/plain": text} if text else {"text/html": page}
 
 

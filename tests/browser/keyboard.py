@@ -21,6 +21,7 @@ def move_controls(place):
         control.press(choose_key(control))
         expect(picture).not_to_have_attribute("src", before, timeout=1000 * PAGE_S)
         picture.evaluate("image => image.decode()")
+        expect(place.locator(".kv-stale")).to_be_empty(timeout=1000 * PAGE_S)
         assert place.evaluate(MEASURE_CONTROLS) == layout
         assert not any(box["isLabelCut"] for box in layout)
         assert place.bounding_box()["height"] <= LAPTOP_NOTEBOOK_PX

@@ -13,6 +13,13 @@ check("x3c", lambda *_: True, seed=1)
 hint("x3c")
 show_trace("x3c")
 show_source(can_grant_vote)"""
+DOLLARS = r"""from IPython.display import Latex
+from kvcore.lab import Cluster, predict, stream
+cluster = Cluster.sim(1)
+kv = await (await cluster.connect()).jetstream().create_key_value(bucket="b")
+await kv.put("a", b"$10 or $12")
+predict("dollars", "Is it \(10\)?", ["yes", "no"])
+display(await stream(cluster, "b"), await cluster.entries("b"), Latex("$x$"))"""
 SLOW_CELL = """import os, time
 print("before")
 for step in cell_progress.count_progress(range(4), "steps"):
@@ -46,6 +53,15 @@ def test_feedback_is_colored_in_both_themes(lab, screenshots):
     assert "NOT YET" in output.inner_text()
     assert "--kv-" not in output.inner_text()
     output.screenshot(path=screenshots / "feedback-untrusted.png")
+
+
+def test_values_are_not_typeset_as_formulas(lab):
+    lab.open("index.ipynb")
+    lab.run(DOLLARS)
+    output = lab.page.locator(".jp-Cell-outputArea").last
+    output.locator(".jp-RenderedLatex mjx-container").wait_for()
+    assert output.locator("td", has_text="$10 or $12").count() == 2
+    assert output.locator("mjx-container").count() == 1
 
 
 def test_slow_cell_shows_progress_until_it_ends(lab, tmp_path, screenshots):

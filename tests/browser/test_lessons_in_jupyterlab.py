@@ -123,6 +123,9 @@ def rerun(place, button):
     expect(place.get_by_role("button", name=button)).to_be_enabled(timeout=1000 * PAGE_S)
     plot.evaluate("image => image.decode()")
     plot.hover()  # waits until its position is stable
+    for key, state in (("ArrowRight", "visible"), ("ArrowLeft", "detached")):
+        place.get_by_role("slider").first.press(key)
+        place.get_by_text(f"out of date. Press “{button}”").wait_for(state=state)
 
 
 def perform_click(place, click: Click):

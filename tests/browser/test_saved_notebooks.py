@@ -109,6 +109,11 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     choose(lab, "yes")
     page.locator("[data-state=unconfirmed]").wait_for()
     page.screenshot(path=screenshots / f"prediction-after-{ending}.png")
+    control = page.locator(".widget-interact")
+    for key, state in (("ArrowRight", "visible"), ("ArrowLeft", "detached")):
+        control.get_by_role("slider").press(key)
+        control.get_by_text("This picture is out of date").wait_for(state=state)
+        control.screenshot(path=screenshots / f"control-after-{ending}-{state}.png")
 
     lab.js("lesson.dispose();")
     lab.enter(*jupyter)
