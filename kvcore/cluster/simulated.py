@@ -209,6 +209,11 @@ class SimulatedCluster(BaseCluster):
     async def heal(self) -> None:
         self.simulation.heal()
 
+    async def disconnect(self, client: Client) -> None:
+        await super().disconnect(client)
+        if name := self.simulation.loop.network.traffic.name_of(client):
+            self.simulation.note("disconnect", client=name)
+
     def _is_partitioned(self) -> bool:
         return self.simulation.is_partitioned
 
@@ -232,7 +237,9 @@ class SimulatedCluster(BaseCluster):
         return name
 
     async def remove_server(self, name: str) -> None:
-        await replicas.remove_server(self, self.simulation.host(name).name)
+        host = self.simulation.host(name)
+        host.note("remove-server")
+        await replicas.remove_server(self, host.name)
 
     async def recover(self, name: str) -> None:
         self._ensure_stopped(name)

@@ -23,17 +23,16 @@ from kvcore.player.message_text import (
     describe_read_check,
     describe_refusal,
     describe_replication,
-    describe_sides,
     describe_vote,
     format_range,
 )
 from kvcore.player.recording import PlayerEvent, Recording, RecordingOffset
 from kvcore.player.state import StatePatch, prune_state, state_after
 from kvcore.sim.simulation import Simulation
+from kvcore.sim.tracing.fault_text import FAULT_KINDS, STATUS_TEXTS, FaultDescriber, sides_of
 from kvcore.sim.tracing.peer_messages import MessageReader, TracedMessage
 from kvcore.sim.tracing.traced_replica import STATUS_AFTER, TracedReplica
 from kvcore.trace import Field, Trace, read_int
-from kvcore.viz.replay import sides_of
 
 _MICROSECOND_NS = 1000
 _REJECTED = "✗ "  # prefix of a committed entry whose write was rejected
@@ -41,15 +40,7 @@ VOTE_REJECTED = "refused VoteReply"
 _RETRY = "A retry gets through. "
 _WRITE = re.compile(r"\$KV\.(?P<bucket>[^.]+)\.")
 _READ = re.compile(r"\$JS\.API\.(STREAM\.MSG|DIRECT)\.GET\.KV_(?P<bucket>[^.]+)")
-_STATUS_TEXTS = {  # singular and plural
-    "crash": ("crashes; what it wrote to its disk stays there", "crash"),
-    "refused": ("refuses to start with the data on its disk", "refuse to start"),
-    "shut-down": ("shuts down", "shut down"),
-    "power-cut": ("loses power; what it had not synced may be lost", "lose power"),
-    "pause": ("is paused, and falls silent", "are paused"),
-    "resume": ("resumes, and reads the messages that arrived meanwhile", "resume"),
-    "start": ("starts", "start"),
-}
+_DELIBERATE_KINDS = {"swap": "rule", "transfer": "step-down"}  # not marked as setbacks
 _STEP_DOWN_TEXTS: dict[Field, str] = {
     "lost quorum": "no majority answers it",
     "saw a higher term": "it has seen a higher term",
@@ -76,7 +67,7 @@ class EventReader:
         self._statuses: dict[str, str] = {}  # by server
         self._shortened: set[tuple[str, str]] = set()  # replicas that have lost entries
         self._appends: dict[tuple[str, str], TracedMessage] = {}  # the latest, by group, receiver
-        self._network_faults: set[str] = set()  # the kinds in force
+        self._faults = FaultDescriber()
         self._described: set[tuple[str, str]] = set()  # see `_omit_repetition`
         policies = [host.sync_policy for host in simulation.hosts.values()]
         self._acks_after_fsync = set(policies) == {"always"}
@@ -110,6 +101,7 @@ class EventReader:
             },
             texts={group: dict(texts) for group, texts in recording.texts.items()},
         )
+        recording.servers = tuple(self._simulation.hosts)  # a server may have been added
         self._earliest, self._first_beat = recording.end, len(recording.beats)
         traffic = self._simulation.loop.network.traffic
         calls = self._calls.read(traffic, self._simulation.closed_clients())
@@ -209,22 +201,20 @@ class EventReader:
                 self._on_raft_record(record)
             case "entry" | "effect" | "reset" | "removal" | "voters" | "refusal" | "log":
                 self._on_detail(record)
-            case "swap":
-                rules = str(record.fields["rules"]).replace(" ", ", ")
-                self._add_event(record, "rule", f"{record.server} switches rules: {rules}")
             case "election-timeout" | "campaign":
                 self._on_campaign(record)
+            case kind if kind in FAULT_KINDS:
+                self._on_fault(record)
 
     # Machines and the network.
 
     def _on_server_status(self, record: Trace) -> None:
         name = record.server
         state = self._statuses[name] = STATUS_AFTER[record.kind]
-        singular, plural = _STATUS_TEXTS[record.kind]
         change: dict[str, Any] = {"machines": {name: {"state": state}}}
         kind = "start" if state == "up" else "fault"
-        event = self._add_event(record, kind, f"{name} {singular}", change=change)
-        event.shared = "", name, f" {plural}"
+        event = self._add_event(record, kind, str(self._faults.describe(record)), change=change)
+        event.shared = "", name, f" {STATUS_TEXTS[record.kind][1]}"
         if record.kind == "start":
             self._starts[name] = event
             groups = [group for group, server in self._replicas if server == name]
@@ -236,28 +226,26 @@ class EventReader:
                 group: {"replicas": {name: {"role": None, "votes": None}}} for group in groups
             }
 
+    def _on_fault(self, record: Trace) -> None:
+        fault = self._faults.describe(record)
+        kind = _DELIBERATE_KINDS.get(record.kind, "heal" if fault.is_end else "fault")
+        event = self._add_event(record, kind, str(fault))
+        if record.kind == "new-disk":
+            groups = [group for group, server in self._replicas if server == record.server]
+            event.change = {"groups": {g: self._drop_replica(g, record.server) for g in groups}}
+
     def _on_network_change(self, record: Trace) -> None:
-        fields = record.fields
+        fields, text = record.fields, self._faults.describe(record).text
         if record.kind == "heal":
-            text = "The network is healed" if self._network_faults else ""
-            text = "One of the network faults ends" if "partial" in fields else text
-            self._network_faults.clear()
-            change: StatePatch = {"partition": None, "cuts": None}
-            self._add_event(record, "heal", text, change=change)
+            self._add_event(record, "heal", text, change={"partition": None, "cuts": None})
             return
         if record.kind == "cut":
-            self._network_faults.add("cut")
             sender, to = str(fields["sender"]), str(fields["to"])
-            text = f"Messages from {sender} to {to} are now dropped"
-            shared = "Messages ", f"from {sender} to {to}", " are now dropped"
+            shared = text.partition(f"from {sender} to {to}")
             change = {"cuts": {sender: {to: True}}}
             self._add_event(record, "fault", text, change=change, shared=shared)
             return
         sides = sides_of(record)
-        subject = "The partition now" if "partition" in self._network_faults else "A partition"
-        text = f"{subject} separates {describe_sides(sides)}"
-        text = text if len(sides) > 1 else "All servers are on the same side of the partition"
-        self._network_faults.add("partition")
         pairs: dict[str, Any] = {
             name: {other: True for others in sides if others is not side for other in others}
             for side in sides
@@ -464,10 +452,13 @@ class EventReader:
                 key = group, record.server, fields["to"], fields["rpc"], fields["term"]
                 self._refusals[key] = describe_refusal(fields)
             case "removal":
-                self._replicas.pop((group, record.server), None)
-                change = {"replicas": {record.server: None}, "values": self._revert_lost(group)}
+                change = self._drop_replica(group, record.server)
                 text = f"{record.server} deletes its replica"
                 self._add_event(record, "removal", text, change={"groups": {group: change}})
+
+    def _drop_replica(self, group: str, server: str) -> StatePatch:
+        self._replicas.pop((group, server), None)
+        return {"replicas": {server: None}, "values": self._revert_lost(group)}
 
     def _on_effect(self, record: Trace, group: str) -> None:
         if not (values := self._buckets[group].apply(record.fields)):

@@ -1,6 +1,6 @@
 """The player's text for Raft messages."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from kvcore.sim.tracing.peer_messages import TracedMessage
@@ -45,17 +45,6 @@ def _fan_in(label: str, sender: str, singular: str, plural: str) -> MessageText:
 def format_range(first: int, last: int) -> str:
     """Format a range of log indexes."""
     return f"#{first}" if first == last else f"#{first}–#{last}"
-
-
-def describe_sides(sides: Sequence[Sequence[str]]) -> str:
-    """Complete the sentence "A partition separates …"."""
-    if len(sides) == 2:
-        return " from ".join(map(_list_names, sides))
-    return f"{_list_names(['+'.join(side) for side in sides])} from one another"
-
-
-def _list_names(names: Sequence[str]) -> str:
-    return " and ".join(filter(None, [", ".join(names[:-1]), *names[-1:]]))
 
 
 def describe_vote(message: TracedMessage, refusal: str) -> MessageText:

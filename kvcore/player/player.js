@@ -21,7 +21,7 @@ const LEGEND = [
   "A server's arc is its election timer. A pre-candidate runs a pre-vote to check that it could win an election.",
   "A solid arrow is a request, and a dotted one a reply. A gray one is a heartbeat, or was sent in an earlier step. A lost message ends in ×.",
   "An entry's color shows its term. ✕ after a key is a delete; ✗ before it is a write that changed nothing.",
-  "Above the slider: × a fault or a loss, ✓ a healed network, ▲ a new leader, ! a violation.",
+  "Above the slider: × a fault or a loss, ✓ a repair, ▲ a new leader, ! a violation.",
   "Keys: Space plays, ← and → step, Home and End go to either end. E, C, F and L jump to the next election, commit, fault and log line; with Shift, to the previous one.",
   "On a server, a link or a client, Space selects it, and Enter also moves to its actions.",
 ];
@@ -172,9 +172,13 @@ export class Player {
   goTo(index, elapsed) {
     const { playback } = this;
     const [step, next] = this.steps.slice(index, index + 2);
+    // The last step shows the end of the recording. When the live cluster adds a step, the clock
+    // must not return from there. Only an earlier step or a fork turns it back.
+    const earliest = index < this.index ? 0 : Math.min(playback.at, playback.recording.end);
     this.index = index;
     this.elapsed = Math.min(elapsed, step.duration);
-    const at = timeInStep(step, next, this.reducedMotion.matches ? step.action : this.elapsed);
+    const shown = this.reducedMotion.matches ? step.action : this.elapsed;
+    const at = Math.max(earliest, timeInStep(step, next, shown));
     const [count, isLast] = [playback.count, !next && this.elapsed >= step.action];
     if (isLast) playback.goTo(playback.recording.end, playback.recording.events.length);
     else playback.goTo(at, Math.min(next?.first ?? Infinity, playback.countAt(at)));
@@ -313,9 +317,9 @@ export class Player {
       this.setMode("playing", true);
       this.goTo(firstNew < 0 ? last : firstNew, firstNew < 0 ? Infinity : 0);
     } else if (mode === "waiting") {
+      if (firstNew >= 0) return this.animateStep(firstNew);
       this.goTo(last, Infinity);
-      if (firstNew >= 0) this.animateStep(firstNew);
-      else if (!this.isQuiet) this.advanceCluster();
+      if (!this.isQuiet) this.advanceCluster();
       else {
         this.note = "The cluster is idle.";
         this.jumpToEnd();

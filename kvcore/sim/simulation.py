@@ -580,6 +580,7 @@ class Simulation:
     def cancel_disk_fault(self, name: str, call: DiskCall) -> None:
         """Cancel the pending `disk_fault` for this call, if there is one."""
         self._journal_call("cancel_disk_fault", name, call)
+        self.host(name).note("disk-fault-canceled", call=call)
         self.host(name).disk.pop_failure(call)
 
     def slow_disk(self, name: str | None, seconds: float) -> None:
@@ -599,13 +600,15 @@ class Simulation:
     def resize_disk(self, name: str, capacity: int | None) -> None:
         """Set the capacity of a server's disk in bytes, or None for unlimited."""
         self._journal_call("resize_disk", name, capacity)
+        self.host(name).note("disk-resized", capacity=capacity)
         self.host(name).disk.capacity = capacity
 
     def repair_disk(self, name: str | None) -> None:
         """Undo `fill_disk`, and cancel any pending `disk_fault`."""
         host = self.host(name)
         self._journal_call("repair_disk", host.name)
-        host.disk.repair()
+        if host.disk.repair():
+            host.note("disk-repaired")
 
     def replace_disk(self, name: str | None) -> None:
         """Replace a host's disk with an empty one. Its server must be down."""

@@ -31,7 +31,7 @@ def record_scenario(result: ScenarioResult) -> Recording:
     recording = reader.recording
     recording.shown = recording.end = _to_microseconds(result.timeline[-1].time)
     events = [event for event in recording.events if not _is_teardown(event, recording.end)]
-    traced = {event.at for event in events if event.change}
+    traced = {(event.at, event.text) for event in events}
     for entry in result.timeline:
         is_cluster = entry.source in (*simulation.hosts, "network")
         event = _convert_entry(entry, is_cluster=is_cluster)
@@ -39,7 +39,7 @@ def record_scenario(result: ScenarioResult) -> Recording:
             if entry.kind in ("fault", "process"):
                 event.at, event.text = recording.begin, f"At {entry.time:.3f} s, {event.text}"
                 events.append(event)
-        elif not is_cluster or event.at not in traced:
+        elif entry.kind != "leader" and (event.at, event.text) not in traced:
             events.append(event)
     recording.events = sorted(events, key=lambda event: event.at)
     return recording
@@ -57,7 +57,9 @@ def _is_teardown(event: PlayerEvent, end: int) -> bool:
 def _convert_entry(entry: TimelineEntry, *, is_cluster: bool) -> PlayerEvent:
     kind = {"fault": "fault", "failure": "violation"}.get(entry.kind, "log")
     event = PlayerEvent(_to_microseconds(entry.time), kind, f"{entry.source}: {entry.text}")
-    if not is_cluster and entry.kind in ("fault", "process") and entry.text in _PROCESS_CHANGES:
+    if is_cluster and entry.kind == "fault":  # as the player words it
+        event.text = f"{entry.source} {entry.text}".removeprefix("network ")
+    elif entry.kind in ("fault", "process") and entry.text in _PROCESS_CHANGES:
         event.kind, patch = _PROCESS_CHANGES[entry.text]
         event.change = {"processes": {entry.source: patch}}
     return event

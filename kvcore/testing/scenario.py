@@ -218,12 +218,7 @@ class Scenario:
         self.faults += scheduled
         shifted = [replace(fault, at=fault.at - start) for fault in scheduled]
         nemesis = Nemesis(self.simulation, "", shifted, processes=self.processes, end=seconds)
-        nemesis.on_inject = self._record_fault
         await asyncio.gather(nemesis.run(), asyncio.sleep(seconds))
-
-    def _record_fault(self, name: str, server: str) -> None:
-        if name in ("step-down", "clock", "drift", "slow-links") or name.endswith("disk"):
-            self._monitor.timeline.record("fault", server, name)  # the trace reports the others
 
     def history(self, bucket: str, stale_gets: bool = False) -> History:
         """Return the key-value requests of all clients so far, with their outcomes.

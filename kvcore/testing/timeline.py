@@ -5,18 +5,11 @@ from collections.abc import Callable
 from typing import Literal, TypeAlias
 
 from kvcore.event_echo import echo
+from kvcore.sim.tracing.fault_text import FAULT_KINDS, FaultDescriber
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Trace
 
 TimelineKind: TypeAlias = Literal["fault", "leader", "process", "log", "error", "failure"]
-_SERVER_EVENTS = {
-    "start": "restarted",
-    "crash": "crashed",
-    "pause": "paused",
-    "resume": "resumed",
-    "shut-down": "shut down",
-    "power-cut": "lost power",
-}
 
 
 class TimelineEntry(FrozenStruct):
@@ -39,7 +32,7 @@ class ScenarioTimeline:
         self.first_fault_time = math.inf
         self._clock = clock
         self._is_open = True
-        self._is_partitioned = False
+        self._faults = FaultDescriber()
 
     def record(self, kind: TimelineKind, source: str, text: str) -> None:
         """Add an event at the current time."""
@@ -50,19 +43,11 @@ class ScenarioTimeline:
                 self.first_fault_time = min(self.first_fault_time, self._clock())
 
     def record_trace(self, trace: Trace) -> None:
-        """Add a trace record if it is a server fault, a network fault or a leader change."""
-        kind, fields = trace.kind, trace.fields
-        if kind in _SERVER_EVENTS:
-            self.record("fault", trace.server, _SERVER_EVENTS[kind])
-        elif kind == "role" and fields["role"] == "leader":
-            self.record("leader", trace.server, f"became leader of {fields['group']}")
-        elif kind in ("partition", "cut"):
-            self._is_partitioned = True
-            sides = fields.get("groups") or f"{fields['sender']} -> {fields['to']}"
-            self.record("fault", "network", f"partitioned: {sides}")
-        elif kind == "heal" and self._is_partitioned:
-            self._is_partitioned = False
-            self.record("fault", "network", "partition healed")
+        """Add a trace record if it starts or ends a fault, or is a leader change."""
+        if trace.kind == "role" and trace.fields["role"] == "leader":
+            self.record("leader", trace.server, f"became leader of {trace.fields['group']}")
+        elif trace.kind in FAULT_KINDS and (fault := self._faults.describe(trace)).text:
+            self.record("fault", fault.server or "network", fault.text)
 
     def close(self) -> None:
         """Ignore further events, such as those of the teardown."""

@@ -79,13 +79,6 @@ def logs_at(
     )
 
 
-def sides_of(record: Trace) -> tuple[tuple[str, ...], ...]:
-    """Parse a `partition` record, such as "n1 n2 | n3 n4 n5", into groups of names."""
-    text = str(record.fields.get("groups", ""))
-    sides = text.replace("‖", "|").replace(",", " ").split("|")
-    return tuple(tuple(side.split()) for side in sides if side.split())
-
-
 def _replay(
     records: Iterable[Trace], group: str, at: Nanos | None, servers: Sequence[str]
 ) -> tuple[dict[str, TracedReplica], dict[tuple[str, int], set[str]], Nanos]:

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from kvcore.limits import MILLISECOND_NS, Nanos
 from kvcore.sim.network.exchange_recorder import Exchange
+from kvcore.sim.tracing.fault_text import sides_of
 from kvcore.sim.tracing.peer_messages import TracedMessage, read_messages
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Field, Trace, read_int
-from kvcore.viz.replay import sides_of
 from kvcore.viz.spacetime import (
     Band,
     DiskWrite,

@@ -111,6 +111,8 @@ def test_diagram_updates_while_cell_runs(lab, tmp_path):
     assert shown.get_by_role("alert", include_hidden=True).text_content() == ""  # only busy
     end.touch()
     lab.finish()
+    lab.run("await cluster.add_server()\nawait asyncio.sleep(1)")
+    shown.locator('[data-key="server n4"]').wait_for()
     assert lab.errors() == []
 
 

@@ -29,6 +29,11 @@ SPEED_UP = """select => {
     select.selectedOptions[0].value = 50;
     select.dispatchEvent(new Event("change", {bubbles: true}));
 }"""
+RECORD_CLOCK = r"""clock => {
+    window.shownTimes = [];
+    const record = () => shownTimes.push(parseFloat(clock.textContent.split("\n")[1]));
+    new MutationObserver(record).observe(clock, {childList: true});
+}"""
 
 
 class LessonPlayer:
@@ -46,6 +51,7 @@ class LessonPlayer:
         lab.page.keyboard.press("Shift+Enter")
         self.root = lab.page.locator(".kv-player[data-follows]")
         self.root.locator("[data-do=speed]").evaluate(SPEED_UP)
+        self.root.locator(".now").evaluate(RECORD_CLOCK)
         lab.page.wait_for_function(IS_IN_VIEW)
 
     def click(self, *keys):
@@ -170,6 +176,9 @@ def test_challenge_no_leader(laptop):
     assert player.root.locator("[data-timer]").count() == 3
     player.act("heal the network")
     assert len(player.find_servers("▲")) == 1
+    times = laptop.page.evaluate("shownTimes")
+    assert times[0] < times[-1]
+    assert times == sorted(times)
 
 
 def test_challenge_timed_out_put_takes_effect(laptop):

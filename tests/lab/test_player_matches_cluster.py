@@ -5,8 +5,11 @@ from collections import deque
 import pytest
 
 from kvcore import limits
-from kvcore.player.state import apply
+from kvcore.player.events import EventReader
+from kvcore.player.state import apply, state_after
 from kvcore.sim.faults.nemesis import OPERATIONAL_FAULTS
+from kvcore.sim.simulation import Simulation
+from kvcore.viz.replay import servers_at
 from tests.support.caption_claims import check_captions
 from tests.support.observed_run import GROUP, label_write, observe_run
 
@@ -112,3 +115,33 @@ def test_player_follows_snapshot_installation(monkeypatch):
     monkeypatch.setattr(limits, "LOG_KEPT_COUNT", 2)
     run = check_run("3-new-disk", seed=3)
     assert any(e.kind == "InstallSnapshot" and e.group == GROUP for e in run.recording.events)
+
+
+@pytest.mark.parametrize("fault", ["power_cut", "crash"])
+def test_entries_that_a_restart_finds_are_on_disk(fault):
+    """Without fsyncs, entries stay in the page cache. But a server syncs its log as it starts."""
+
+    def read_synced():
+        """Return the last index on disk, on which the player and `overview` must agree."""
+        state = state_after(event.get("change", {}) for event in EventReader(sim).read()["events"])
+        synced = state["groups"]["KV_b"]["replicas"]["n1"]["synced"]
+        card = servers_at(sim.records.without_messages(), "KV_b")[0]
+        assert max(card.log_end - card.unsynced, 1) == max(synced, 1)  # #1 is never marked
+        return synced
+
+    async def put_values():
+        kv = await (await sim.connect()).jetstream().create_key_value(bucket="b", replicas=3)
+        for number in range(30):
+            await kv.put("key", b"%d" % number)
+
+    with Simulation(3, seed=2, sync="never") as sim:
+        sim.run(put_values())
+        getattr(sim, fault)("n1")
+        assert read_synced() <= 1
+        sim.restart("n1")
+        found = sim.views("KV_b")[0].last_index
+        sim.run(sim.ready())
+        assert read_synced() == found > 3
+        sim.power_cut("n1")
+        sim.restart("n1")
+        assert sim.views("KV_b")[0].last_index >= found

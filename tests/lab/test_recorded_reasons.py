@@ -126,15 +126,33 @@ def test_failed_fsync_is_not_drawn_as_an_fsync():
     assert ("n3", "write + fsync") not in labels
 
 
-def test_entries_on_a_replaced_disk_had_reached_it():
+def test_replaced_disk_explains_the_loss_of_a_log():
     async def replace_disk(cluster, _):
         await cluster.crash("n3")
         await cluster.replace_disk("n3")
         await cluster.restart("n3")
         await asyncio.sleep(2)
 
-    (loss,) = [text for text in list_texts(record(replace_disk)[0]) if "has lost the end" in text]
-    assert loss == "n3 has lost the end of its log (#1–#3)"
+    events = record(replace_disk)[0].events
+    _crash, loss = [event for event in events if event.kind in ("fault", "loss")]
+    assert loss.text == "n3 gets an empty disk; the data on the old one is lost"
+    assert loss.change["groups"][GROUP]["replicas"] == {"n3": None}
+
+
+def test_faults_that_no_schedule_injects_are_named():
+    async def inject(cluster, _):
+        await cluster.disconnect(cluster.clients[0])
+        cluster.swap("n1", advance_commit=min).undo()
+        await cluster.remove_server("n2")
+        await cluster.recover("n3")
+
+    assert set(list_texts(record(inject)[0])) >= {
+        "The connection of the client ann is dropped",
+        "n1 switches rules: advance_commit",
+        "n1 returns to the standard rules",
+        "n2 is to be removed from the cluster, at an operator's request",
+        "n3 is made the only member of a new cluster",
+    }
 
 
 def test_custom_append_rule_may_truncate_what_the_leader_has():

@@ -331,7 +331,7 @@ class ServerFaults:
         if sources[target] != target:
             with self._active.hold(("down", target)):
                 self._stop(target)
-                await self._request_api("SERVER.REMOVE", {"peer": target})
+                await self._request_removal(target)
         with self._mount(sources):
             yield
 
@@ -372,8 +372,12 @@ class ServerFaults:
     @asynccontextmanager
     async def _inject_remove(self, target: str, rng: Random) -> AsyncIterator[None]:
         with self._inject_crash(target, rng):
-            await self._request_api("SERVER.REMOVE", {"peer": target})
+            await self._request_removal(target)
             yield
+
+    async def _request_removal(self, server: str) -> None:
+        self.simulation.host(server).note("remove-server")
+        await self._request_api("SERVER.REMOVE", {"peer": server})
 
     @asynccontextmanager
     async def _inject_edit(self, _target: str, rng: Random) -> AsyncIterator[None]:
@@ -381,8 +385,10 @@ class ServerFaults:
         if rng.random() < 0.5:
             edit["num_replicas"] = min(self._config["num_replicas"] + 1, len(self.simulation.hosts))
         with self._active.hold(("edit", self.group), edit):
+            self.simulation.note("edit", settings=", ".join(f"{k}={v}" for k, v in edit.items()))
             await self.update_bucket()
             yield
+        self.simulation.note("edit", settings="")
         await self.update_bucket()
 
     async def save_bucket_config(self) -> None:

@@ -240,10 +240,12 @@ class SimulatedDisk:
         """Make the next `write`, `sync` or `create` raise `error`."""
         self._failures[call] = error
 
-    def repair(self) -> None:
-        """Cancel pending injected errors and remove the capacity limit."""
+    def repair(self) -> bool:
+        """Cancel pending injected errors and the capacity limit. Return whether there were any."""
+        was_faulty = bool(self._failures) or self.capacity is not None
         self._failures = {}
         self.capacity = None
+        return was_faulty
 
     def damage(self, name: str, offset: int, mask: int = 0x01) -> None:
         """Flip the `mask` bits of one byte, both on the disk and in the page cache."""

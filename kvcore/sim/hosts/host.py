@@ -220,7 +220,7 @@ class SimulatedHost:
 
     def set_clock(self, date_ahead: Nanos) -> None:
         """Set this host's wall clock to an offset, in nanoseconds, from its monotonic clock."""
-        self.note("clock-set", by=date_ahead - self.clock.date_ahead)
+        self.note("clock-set", by=date_ahead - self.clock.date_ahead, ahead=date_ahead)
         self.clock.date_ahead = date_ahead
         if self._process is not None:
             self._process.event(ClockSet(date_ahead))

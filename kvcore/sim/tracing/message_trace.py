@@ -46,11 +46,12 @@ from kvcore.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
+from kvcore.sim.tracing.fault_text import FAULT_KINDS
 from kvcore.sim.tracing.traced_replica import STATE_CHANGES
 from kvcore.trace import Field, Trace
 
 _MAX_DESCRIBED_ENTRIES = 32
-_HISTORY_KINDS = STATE_CHANGES | {"vote", "sync", "partition", "cut", "heal", "new-disk"}
+_HISTORY_KINDS = STATE_CHANGES | FAULT_KINDS | {"vote", "sync"}
 
 # Time, server, kind, peer, chunk number, data. The garbage collector does not track a tuple of
 # these types.
@@ -79,7 +80,7 @@ class TraceRecords:
         self._history: deque[tuple[int, Trace]] = deque(maxlen=limits.HISTORY_RECORDS_COUNT)
         self._count = self._history_count = 0  # including evicted records
         self.has_drift = False  # whether any server's clock has drifted
-        self.on_event: Callable[[Trace], None] | None = None  # for state changes and partitions
+        self.on_event: Callable[[Trace], None] | None = None  # for state changes and faults
         self.watchers: list[Callable[[Trace], None]] = []  # for those and the details
 
     def append(self, record: Trace) -> None:

@@ -36,6 +36,7 @@ class TracedReplica(Struct):
     commit: int = 0
     synced: int = 0
     is_in_memory: bool = False
+    is_starting: bool = False  # from a "start" record to the "log" record that follows it
     voters: tuple[str, ...] = ()  # known only from the details
     timer: tuple[Nanos, Nanos] | None = None  # when the election timer was set, and its deadline
 
@@ -50,7 +51,7 @@ class TracedReplica(Struct):
         self.status = STATUS_AFTER.get(record.kind, self.status)
         match record.kind:
             case "start":
-                self.role, self.timer = "follower", None
+                self.role, self.timer, self.is_starting = "follower", None, True
             case "role":
                 self._enter_term(read_int(fields, "term"))
                 self.role = str(fields["role"])
@@ -67,10 +68,7 @@ class TracedReplica(Struct):
             case "voters":
                 self.voters = tuple(str(fields["names"]).split())
             case "log":
-                self.is_in_memory = "in_memory" in fields
-                self.has_lost_entries |= read_int(fields, "last") < self.last
-                self._end_log_at(read_int(fields, "last"))
-                self.commit = read_int(fields, "commit")
+                self._open_log(fields)
             case "snapshot-installed":
                 self._end_log_at(read_int(fields, "index"))
             case "reset":
@@ -82,12 +80,20 @@ class TracedReplica(Struct):
             case "sync" if not self.is_in_memory:
                 self.synced = self.last
 
+    def _open_log(self, fields: Mapping[str, Field]) -> None:
+        self.is_in_memory = "in_memory" in fields
+        if self.is_starting and not self.is_in_memory:
+            self.synced = self.last  # under any sync policy, a server syncs the log that it finds
+        self.has_lost_entries |= read_int(fields, "last") < self.last
+        self._end_log_at(read_int(fields, "last"))
+        self.commit, self.is_starting = read_int(fields, "commit"), False
+
     def _replace_log(self, fields: Mapping[str, Field]) -> None:
         first, terms = read_int(fields, "first"), str(fields["terms"]).split()
         compacted = {index: term for index, term in self.log.items() if index < first}
         self.log = compacted | dict(enumerate(map(int, terms), first))
         self.last, self.commit = first + len(terms) - 1, read_int(fields, "commit")
-        is_synced = fields["cause"] == "snapshot" and not self.is_in_memory
+        is_synced = not fields.get("is_new") and not self.is_in_memory  # recovered, or a snapshot
         self.synced = self.last if is_synced else min(self.synced, self.last)
 
     def _enter_term(self, term: int) -> None:
