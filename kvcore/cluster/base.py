@@ -307,6 +307,15 @@ class BaseCluster(ABC):
         rows = [row for row in self._operations.rows if row.start >= start]
         return build_frame(OperationRow, rows)
 
+    def find_writes(self, bucket: str) -> dict[int, OperationRow]:
+        """Return the acked writes among a bucket's `operations`, by revision, without pandas.
+
+        Example:
+            >>> [row.key for row in cluster.find_writes("flags").values()]
+        """
+        rows = (row for row in self._operations.rows if row.bucket == bucket and row.op != "get")
+        return {row.revision: row for row in rows if row.revision}
+
     def messages(self, *, since: Time = 0) -> "pd.DataFrame":
         """Return one row per message between servers, ordered by the time it was sent.
 

@@ -46,6 +46,7 @@ class StripEntry(FrozenStruct):
     state: EntryStatus = "committed"
     reason: str = ""
     delivery: str = ""  # for one consumer, such as "acked", "unacked" or "pending"
+    size: int = 0  # in bytes, as a byte limit counts them; 0 is not shown
 
     @property
     def label(self) -> str:
@@ -168,8 +169,9 @@ def _list_captions(entry: StripEntry, color: str, *, is_last: bool) -> list[tupl
         return [("× removed", "bold lost")] + [(entry.reason, "lost")] * bool(entry.reason)
     if entry.delivery:
         return _DELIVERY_CAPTIONS.get(entry.delivery, [(entry.delivery, "bold follower")])
+    size = [(f"{entry.size} bytes", "bold")] * bool(entry.size)
     tombstone = [("tombstone", "bold")] * (entry.operation != "put")
-    return tombstone + [(f"● last of {entry.key}", f"bold {color}")] * is_last
+    return size + tombstone + [(f"● last of {entry.key}", f"bold {color}")] * is_last
 
 
 def _draw_ellipsis(canvas: Canvas, x: float, y: float, omitted_count: int) -> None:
@@ -194,6 +196,8 @@ def _build_table(log: Sequence[StripEntry], last: dict[int, str]) -> Table:
     rows = []
     for entry in log:
         note = entry.reason or entry.delivery or f"last of {entry.key}" * (entry.revision in last)
+        if entry.size and entry.state != "removed":
+            note = f"{entry.size} bytes, {note}".removesuffix(", ")
         value = entry.value if entry.operation == "put" else "(no value)"
         operation = entry.operation if entry.key or entry.state != "removed" else ""
         rows.append((str(entry.revision), entry.key, operation, value, entry.state, note))

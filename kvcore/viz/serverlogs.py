@@ -53,6 +53,7 @@ class ServerLog(FrozenStruct):
     is_from_snapshot: bool = False  # it received the compacted entries as a snapshot
     vote: str = ""  # such as "votes for a", while that election is undecided
     is_refusal: bool = False
+    unsynced: range = range(0)  # the indexes to mark as not on disk
 
     @property
     def last_index(self) -> int:
@@ -91,7 +92,7 @@ class _Replica(FrozenStruct):
 
     @property
     def caption_height(self) -> int:
-        return _CAPTION_ROW * (bool(self.conflicts) + bool(self.pointers))
+        return _CAPTION_ROW * sum(map(bool, (self.log.unsynced, self.conflicts, self.pointers)))
 
     @property
     def truncated_offset(self) -> int:
@@ -122,6 +123,7 @@ def server_logs(
     blocked: Links = (),
     title: str = "logs",
     alt: str = "",
+    is_whole_group: bool = True,
 ) -> Picture:
     """Draw each server's Raft log, aligned by index, with a wall where links are `blocked`."""
     replicas = {replica.log.name: replica for replica in _compare(logs, pointers)}
@@ -141,7 +143,7 @@ def server_logs(
         for sender, to in sorted(blocked)
         if any(sender in side and to in side for side in sides)
     ]
-    faults = [*_describe_leaders(logs), *cuts]
+    faults = [*_describe_leaders(logs), *cuts] if is_whole_group else cuts
     y = _draw_text(canvas, y, " ".join(faults), "bold lost")
     y = _draw_text(canvas, y, _build_legend(rows), "small follower")
     if len(sides) > 1:
@@ -386,6 +388,11 @@ class _Row(FrozenStruct):
 
     def _draw_captions(self) -> None:
         y, pointers = self.y + _BOX_HEIGHT + 15, self.replica.pointers
+        if unsynced := self.replica.log.unsynced:
+            left, right = self.x(unsynced[0]), self.x(unsynced[-1]) + self.box_width
+            self.canvas.line(left, y - 10, right, y - 10, "unknown-edge", stroke_width="3")
+            self.canvas.text(left, y + 3, "not on disk", "small bold unknown")
+            y += _CAPTION_ROW
         if conflicts := self.replica.conflicts:
             self._draw_fault(conflicts[0], y, "conflicts with leader")
             y += _CAPTION_ROW
@@ -453,6 +460,7 @@ def _build_alt_text(title: str, replicas: Sequence[_Replica]) -> str:
         facts = [f"{log.name} ({replica.state}) has {extent if log.last_index else 'no entries'}"]
         facts += [log.vote] if log.vote else []
         facts += [f"{_format_range(indexes)} {cause}" for indexes, cause in replica.gaps]
+        facts += [f"{_format_range(log.unsynced)} not on disk"] if log.unsynced else []
         facts += [f"#{index} conflicts with the leader" for index in replica.conflicts[:1]]
         if log.truncated:
             removed = ", ".join(f"{entry.index} of term {entry.term}" for entry in log.truncated)
@@ -467,6 +475,7 @@ def _tabulate(replica: _Replica) -> list[tuple[str, ...]]:
     rows += [(indexes[0], "", _format_range(indexes), cause) for indexes, cause in replica.gaps]
     for entry in log.entries:
         state = "committed" if entry.index <= log.commit else "not known to be committed"
+        state += ", not on disk" * (entry.index in log.unsynced)
         state += ", conflicts with the leader" * (entry.index in replica.conflicts)
         rows.append((entry.index, str(entry.term), entry.text, state))
     rows.sort(key=lambda row: row[0])

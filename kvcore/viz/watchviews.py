@@ -16,6 +16,7 @@ from kvcore.viz.text_width import width as text_width
 
 _LEFT, _NAME_WIDTH, _TOP, _HEAD, _ROW = 16, 112, 38, 58, 40
 _MAX_PITCH, _GAP, _MIN_LABEL_PITCH = 84, 10, 62  # narrower columns show only symbols
+_DISCONNECTED = "written while the client was disconnected"
 _SYMBOLS = {
     "initial": ("●", "client"),
     "live": ("▶", "client"),
@@ -90,9 +91,16 @@ class WatchView(FrozenStruct):
 
 
 def watch_views(
-    log: Iterable[StripEntry], views: Sequence[WatchView], *, title: str, alt: str = ""
+    log: Iterable[StripEntry],
+    views: Sequence[WatchView],
+    *,
+    title: str,
+    alt: str = "",
+    disconnected: Sequence[int] = (),
 ) -> Picture:
     """Draw which revisions of a bucket each watcher received.
+
+    `disconnected` lists the revisions that were written while the watchers had no connection.
 
     Example:
         >>> views = [WatchView("web server", "web.*", [4, None, 6])]
@@ -108,9 +116,12 @@ def watch_views(
     for row, view in enumerate(views):
         _draw_row(canvas, _TOP + _HEAD + 10 + row * _ROW, pitch, entries, view)
     bottom = _TOP + _HEAD + 10 + len(views) * _ROW
+    if columns := [n for n, entry in enumerate(entries) if entry.revision in disconnected]:
+        _draw_disconnection(canvas, bottom, pitch, columns)
+        bottom += 26
     used = list(dict.fromkeys(view.state(entry) for view in views for entry in entries))
     height = _draw_legend(canvas, bottom + 14, used, views)
-    description = alt or _build_alt_text(title, entries, views)
+    description = alt or _build_alt_text(title, entries, views, disconnected)
     return Picture(
         canvas.render(height, title, description), description, _build_table(entries, views)
     )
@@ -162,6 +173,15 @@ def _draw_row(
         canvas.line(bar, y + 2, bar, y + 27, "ink-edge", stroke_width="4")
 
 
+def _draw_disconnection(canvas: Canvas, y: float, pitch: float, columns: Sequence[int]) -> None:
+    for column in columns:
+        left = _to_x(column, pitch)
+        length = pitch if column + 1 in columns else _measure_box(pitch)
+        canvas.line(left, y, left + length, y, "lost-edge", stroke_width="4")
+    x = min(_to_x(columns[0], pitch), WIDTH - 8 - text_width(_DISCONNECTED, "small bold"))
+    canvas.text(x, y + 16, _DISCONNECTED, "small bold lost")
+
+
 def _draw_legend(
     canvas: Canvas, y: float, used: Sequence[str], views: Sequence[WatchView]
 ) -> float:
@@ -179,7 +199,9 @@ def _draw_legend(
     return y + 12
 
 
-def _build_alt_text(title: str, log: Sequence[StripEntry], views: Sequence[WatchView]) -> str:
+def _build_alt_text(
+    title: str, log: Sequence[StripEntry], views: Sequence[WatchView], disconnected: Sequence[int]
+) -> str:
     summaries = []
     for view in views:
         received = (
@@ -190,6 +212,8 @@ def _build_alt_text(title: str, log: Sequence[StripEntry], views: Sequence[Watch
         summaries.append(
             f"{view.name} received {received}" + (f" and skipped {skipped}" if skipped else "")
         )
+    if disconnected:
+        summaries.append(f"{_DISCONNECTED}: {', '.join(map(str, disconnected))}")
     return f"{title}. {len(log)} revisions; {'; '.join(summaries)}."
 
 

@@ -44,6 +44,25 @@ def test_draws_a_cluster_that_is_down(servers):
     assert {"a=1", "× without power", "There is no leader."} <= draw_after(fault, servers)
 
 
+@pytest.mark.parametrize(("sync", "unsynced"), [("always", set()), ("never", {"n1", "n3"})])
+def test_marks_entries_that_are_only_in_the_page_cache(sync, unsynced):
+    async def draw(cluster):
+        js = (await cluster.connect(server="n1")).jetstream()
+        kv = await js.create_key_value(bucket="b", replicas=3)
+        for key in "abcdef":
+            await kv.put(key, b"1")
+        await cluster.power_cut("n2")
+        await cluster.partition(["n1", "n3"], ["n2"])
+        await cluster.restart("n2")  # whatever n2 still has is on its disk
+        return logs(cluster, "b", disk=True)
+
+    picture = run_isolated(draw, seed=1, servers=3, sync=sync)
+    states = {row[0]: row[-1] for row in picture.table.rows if row[3] == "a=1"}
+    assert len(states) == 3
+    assert {server for server, state in states.items() if "not on disk" in state} == unsynced
+    assert ("not on disk" in read_labels(picture)) == bool(unsynced)
+
+
 def test_draws_a_single_replica():
     assert {"a=1", "a=2", "▲ leader"} <= draw_after(lambda _, kv: kv.put("a", b"2"), servers=1)
 

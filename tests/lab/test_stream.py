@@ -16,11 +16,11 @@ def test_removed_entry_keeps_known_value_and_reason():
         await kv.put("a", b"old")
         before = await stream(cluster, "b")
         await kv.put("a", b"new")
-        return await stream(cluster, "b"), await stream(cluster, "b", previous=before, reason="why")
+        return await stream(cluster, "b"), await stream(cluster, "b", previous=before)
 
     (forgotten, _), (gone, there) = run_isolated(overwrite, seed=1)
     assert (forgotten.label, forgotten.reason) == ("", "")
-    assert (gone.label, gone.reason) == ("a=old", "why")
+    assert (gone.label, gone.reason) == ("a=old", "history limit")
     assert [gone.state, there.state] == ["removed", "committed"]
 
 
@@ -60,6 +60,46 @@ def test_names_the_only_rule_that_removes_a_message(settings, action, reason):
 
     first, *_ = run_isolated(draw, seed=1)
     assert (first.state, first.reason) == ("removed", reason)
+
+
+@pytest.mark.parametrize(
+    ("settings", "action", "expected", "captions"),
+    [
+        ({}, "", "history limit", ["history limit", "", "", ""]),
+        ({"ttl": 1}, "", "history limit", ["", "expired", "expired", "expired"]),
+        ({"history": 5}, "purge_stream", "history limit", ["", "", "", ""]),
+        ({"history": 5}, "purge_stream", "purged", ["purged", "purged", "purged", ""]),
+        ({"history": 5}, "create with a TTL", "purged", ["", "", "", "", ""]),
+    ],
+)
+def test_expected_reason_cannot_contradict_the_run(settings, action, expected, captions):
+    async def draw(cluster):
+        js = (await cluster.connect()).jetstream()
+        kv = await js.create_key_value(bucket="b", **{"history": 2} | settings)
+        for key in "aaab":
+            await kv.put(key, b"1")
+        if action == "purge_stream":
+            await js.purge_stream("KV_b", subject="$KV.b.a")
+        elif action:
+            await kv.create("c", b"1", msg_ttl=1)
+        await asyncio.sleep(2)
+        return await stream(cluster, "b", reason=expected)
+
+    assert [entry.reason for entry in run_isolated(draw, seed=1)] == captions
+
+
+@pytest.mark.parametrize(("storage", "sizes"), [("file", [77, 72]), ("memory", [63, 54])])
+def test_usage_shows_message_sizes_that_add_up_to_the_total(storage, sizes):
+    async def draw(cluster):
+        js = (await cluster.connect()).jetstream()
+        kv = await js.create_key_value(bucket="b", max_bytes=200, storage=storage)
+        await kv.put("a", b"x" * 40)
+        await kv.delete("b")
+        return await stream(cluster, "b", usage=True)
+
+    picture = run_isolated(draw, seed=1)
+    assert f"{sum(sizes)} of 200 bytes used" in picture.alt
+    assert all(f">{size} bytes<" in picture.svg for size in sizes)
 
 
 def test_limit_marker_is_drawn_as_a_tombstone():

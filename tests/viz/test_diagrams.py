@@ -213,6 +213,12 @@ def test_watch_view_classifies_entries():
     assert picture.alt.endswith("one received 2, None, 4, 4, 7 and skipped 1.")
 
 
+def test_watch_views_mark_a_disconnection():
+    picture = watch_views(LOG, [WatchView("all", ">", [None, 4])], title="", disconnected=[2, 3])
+    assert "written while the client was disconnected" in texts(picture)
+    assert picture.alt.endswith("disconnected: 2, 3.")
+
+
 def test_watch_view_handles_updates_only_and_empty_bucket():
     only_new, empty = WatchView("new", ">", [2, 3]), WatchView("empty", ">", [None, 1])
     assert only_new.initial is None
@@ -245,6 +251,13 @@ def test_fleet_view_shows_versions_and_health():
         "a <trial>. 2 services in 8 s. Peak service counts: v1 2, v2 1; unhealthy 1. "
         "Final counts: v1 2."
     )
+
+
+def test_fleet_view_marks_crashed_watchers():
+    picture = fleet_view(FLEET, until=8, title="", crashes={"a1": 5})
+    assert texts(picture).count("✗") == 2  # the service and the legend entry
+    assert "unhealthy, 5.0 s watcher crashed, 6.0 s v1" in picture.table.rows[0][1]
+    assert picture.alt.endswith("Crashed watchers: 1.")
 
 
 def test_peak_unhealthy_count_requires_overlap():

@@ -1,19 +1,22 @@
 """Draw a bucket's stream. It is read through the JetStream API, so this works on every backend."""
 
+from base64 import b64decode
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
 from msgspec.structs import replace
 from nats.aio.client import Client
-from nats.js.api import ConsumerInfo, StreamConfig
+from nats.js.api import ConsumerInfo, StreamConfig, StreamInfo
 from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.buckets import classify_message, fetch_stream_info
+from kvcore.cluster.recording_client import OperationRow
 from kvcore.cluster.replicas import ask_leader
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.jetstream.stream.consumer_state import ConsumerState
+from kvcore.jetstream.stream.records import compute_message_size
 from kvcore.lab.diagrams.servers import require_cluster
 from kvcore.nats.subject import matches
 from kvcore.node.node import Node
@@ -37,6 +40,7 @@ async def stream(
     *,
     title: str = "",
     sizes: bool = False,
+    usage: bool = False,
     consumer: str = "",
     previous: Iterable[StripEntry] = (),
     reason: str = "",
@@ -49,11 +53,11 @@ async def stream(
         bucket: The bucket's name.
         title: The heading; by default, the stream's name.
         sizes: Show the size of each value instead of its text.
+        usage: Show the bytes that each message counts toward the byte limit, and their total.
         consumer: Mark each message as acked, unacked or pending for this durable consumer.
             A real server reports only totals, which can leave some messages "unknown".
         previous: An earlier result, which supplies the keys and values of removed messages.
-        reason: The caption of removed messages, since a stream does not record why they are gone.
-            By default, a message from `previous` names the only rule that would remove it.
+        reason: The expected cause of removals, such as "purged". It is shown only if no other fits.
         marks: Revisions after which to draw a line, by label.
 
     Raises:
@@ -64,30 +68,37 @@ async def stream(
         >>> await stream(cluster, "flags")
     """
     require_cluster(cluster, "stream")
-    known = {entry.revision: entry for entry in previous}
-    query = partial(_fetch_all, bucket, consumer, sizes=sizes, needs_config=bool(known))
-    entries, config, info = await ask_leader(cluster, bucket, query)
+    known, writes = {entry.revision: entry for entry in previous}, cluster.find_writes(bucket)
+    query = partial(_fetch_all, bucket, consumer, sizes=sizes, usage=usage)
+    entries, stream_info, info = await ask_leader(cluster, bucket, query)
     stored = [entry for entry in entries if entry.state != "removed"]
     deliveries = _classify_deliveries(cluster, bucket, info, stored) if info else {}
     for position, entry in enumerate(entries):
         if entry.state == "removed":
             gone = known.get(entry.revision, entry)
-            cause = gone.reason or reason or _infer_reason(gone, stored, config)
+            cause = gone.reason or _infer_reason(gone, stored, writes, stream_info.config, reason)
             entries[position] = replace(gone, state="removed", reason=cause, delivery="")
         else:
             entries[position] = replace(entry, delivery=deliveries.get(entry.revision, ""))
     lines = {**(marks or {}), **(_get_position(info) if info else {})}
-    strip = log_strip(entries, marks=lines, title=title or f"Stream KV_{bucket}")
+    total = _describe_usage(stream_info) if usage else ""
+    strip = log_strip(entries, marks=lines, title=(title or f"Stream KV_{bucket}") + total)
     return StreamPicture(strip.svg, strip.alt, strip.table, tuple(entries))
 
 
 async def _fetch_all(
-    bucket: str, consumer: str, client: Client, *, sizes: bool, needs_config: bool
-) -> tuple[list[StripEntry], StreamConfig | None, ConsumerInfo | None]:
+    bucket: str, consumer: str, client: Client, *, sizes: bool, usage: bool
+) -> tuple[list[StripEntry], StreamInfo, ConsumerInfo | None]:
     js = client.jetstream()
-    entries = await read_stream(js, bucket, sizes=sizes)
-    config = (await fetch_stream_info(js, bucket)).config if needs_config else None
-    return entries, config, await _fetch_consumer(js, bucket, consumer) if consumer else None
+    info = await fetch_stream_info(js, bucket)
+    revisions = range(1, info.state.last_seq + 1)
+    entries = [await _fetch_entry(js, info, seq, sizes=sizes, usage=usage) for seq in revisions]
+    return entries, info, await _fetch_consumer(js, bucket, consumer) if consumer else None
+
+
+def _describe_usage(info: StreamInfo) -> str:
+    limit = f" of {info.config.max_bytes}" if (info.config.max_bytes or 0) > 0 else ""
+    return f", {info.state.bytes}{limit} bytes used"
 
 
 def _get_position(info: ConsumerInfo) -> dict[str, int]:
@@ -95,24 +106,36 @@ def _get_position(info: ConsumerInfo) -> dict[str, int]:
 
 
 def _infer_reason(
-    gone: StripEntry, stored: Sequence[StripEntry], config: StreamConfig | None
+    gone: StripEntry,
+    stored: Sequence[StripEntry],
+    writes: Mapping[int, OperationRow],
+    config: StreamConfig,
+    expected: str,
 ) -> str:
-    """Name the rule that removes this message, or return "" unless exactly one does."""
-    if config is None or not gone.key:
+    """Name the cause of a message's removal, or return "" unless exactly one is possible."""
+    write = writes.get(gone.revision)
+    key = gone.key or (write.key if write and expected else "")
+    if not key:
         return ""
-    later = [entry for entry in stored if entry.revision > gone.revision]
-    successors = [entry for entry in later if entry.key == gone.key]
-    was_oldest = len(later) == len(stored)
+    # A later message can have removed this one, and then have been removed itself.
+    operations = {revision: row.op for revision, row in writes.items() if row.key == key}
+    operations |= {entry.revision: entry.operation for entry in stored if entry.key == key}
+    successors = [op for revision, op in operations.items() if revision > gone.revision]
+    was_oldest = all(entry.revision > gone.revision for entry in stored)
     is_limited = max(config.max_bytes or 0, config.max_msgs or 0) > 0
-    rules = {
-        "purged": any(entry.operation == "purge" for entry in successors),
+    may_have_own_ttl = write is not None and write.op in ("create", "update", "purge")
+    causes = {
+        "purged": expected == "purged" or "purge" in successors,  # purge_stream leaves no trace
         "history limit": 0 < config.max_msgs_per_subject <= len(successors),
         "evicted": was_oldest and is_limited and config.discard == "old",
         "expired": was_oldest and config.max_age,
         "by retention": config.retention != "limits",
     }
-    reasons = [reason for reason, applies in rules.items() if applies]
-    return reasons[0] if len(reasons) == 1 else ""
+    causes.setdefault(expected, bool(expected))
+    possible = [cause for cause, fits in causes.items() if fits]
+    if len(possible) != 1 or (may_have_own_ttl and possible != ["expired"]):
+        return ""
+    return possible[0]
 
 
 async def _fetch_consumer(js: JetStreamContext, bucket: str, consumer: str) -> ConsumerInfo:
@@ -157,23 +180,28 @@ def _find_consumer_state(cluster: BaseCluster, info: ConsumerInfo) -> ConsumerSt
     return leader.node.streams[info.stream_name].consumer_states.get(info.name)
 
 
-async def read_stream(
-    js: JetStreamContext, bucket: str, *, sizes: bool = False
-) -> list[StripEntry]:
+async def read_stream(js: JetStreamContext, bucket: str) -> list[StripEntry]:
     """Return an entry per revision, oldest first. Those that are gone have the state "removed"."""
-    last = (await fetch_stream_info(js, bucket)).state.last_seq
-    return [await _fetch_entry(js, bucket, seq, sizes=sizes) for seq in range(1, last + 1)]
+    info = await fetch_stream_info(js, bucket)
+    return [await _fetch_entry(js, info, seq) for seq in range(1, info.state.last_seq + 1)]
 
 
 async def _fetch_entry(
-    js: JetStreamContext, bucket: str, revision: int, *, sizes: bool
+    js: JetStreamContext,
+    info: StreamInfo,
+    revision: int,
+    *,
+    sizes: bool = False,
+    usage: bool = False,
 ) -> StripEntry:
     try:
-        message = await js.get_msg(f"KV_{bucket}", revision)
+        message = await js.get_msg(info.config.name, revision)
     except NotFoundError:
         return StripEntry(revision, "", state="removed")
     operation = classify_message(message.headers or {})
     data = message.data or b""
     value = f"{len(data)} B" if sizes else data.decode("utf-8", "replace")
-    key = (message.subject or "").removeprefix(f"$KV.{bucket}.")
-    return StripEntry(revision, key, value, operation)
+    subject, header = message.subject or "", b64decode(message.hdrs or "")
+    key = subject.removeprefix(f"$KV.{info.config.name.removeprefix('KV_')}.")
+    size = compute_message_size(subject, header, data, in_file=info.config.storage == "file")
+    return StripEntry(revision, key, value, operation, size=size if usage else 0)

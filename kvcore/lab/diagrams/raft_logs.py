@@ -20,7 +20,7 @@ from kvcore.trace import Trace, read_int
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
 from kvcore.viz.overview import cluster_overview
-from kvcore.viz.replay import logs_at
+from kvcore.viz.replay import logs_at, servers_at
 from kvcore.viz.serverlogs import LogEntry, Pointers, ServerLog, server_logs, staged_logs
 
 _TITLE = "The servers' logs"
@@ -32,6 +32,7 @@ def logs(
     *,
     title: str = "",
     indexes: bool = False,
+    disk: bool = False,
 ) -> Picture:
     """Draw each server's Raft log, and mark faults and missing or truncated entries.
 
@@ -40,6 +41,7 @@ def logs(
         bucket: The bucket's name. A `RaftHarness` has none.
         title: The heading.
         indexes: Mark the leader's match index and next index for each follower (Raft §5.3).
+        disk: Mark the entries of a cluster that are not on disk, which a power cut could lose.
 
     Raises:
         NotSupportedError: The cluster is not simulated.
@@ -50,9 +52,9 @@ def logs(
     """
     if not isinstance(cluster, RaftHarness):
         simulated = _require_bucket(cluster, bucket, "logs")
-        return draw_group_logs(simulated, bucket, title=title, indexes=indexes)
+        return draw_group_logs(simulated, bucket, title=title, indexes=indexes, disk=disk)
     return server_logs(
-        _read_harness(cluster),
+        read_harness(cluster),
         pointers=_find_pointers([cluster[name] for name in cluster.running]) if indexes else (),
         blocked=cluster.blocked_links,
         title=title or _TITLE,
@@ -65,20 +67,35 @@ def log_stages(stages: Mapping[str, RaftHarness]) -> Picture:
     Example:
         >>> log_stages({"Before": first_group, "After": second_group})
     """
-    return staged_logs({title: _read_harness(group) for title, group in stages.items()})
+    return staged_logs({title: read_harness(group) for title, group in stages.items()})
 
 
 def draw_group_logs(
-    cluster: SimulatedCluster, bucket: str, *, title: str = "", indexes: bool = False
+    cluster: SimulatedCluster,
+    bucket: str,
+    *,
+    title: str = "",
+    indexes: bool = False,
+    disk: bool = False,
 ) -> Picture:
     """Like `logs`, but the bucket need not exist, and "" stands for the meta group."""
     rafts = [_find_raft(host, group_name(bucket)) for host in cluster.simulation.hosts.values()]
+    rows = _list_replica_logs(cluster, bucket)
     return server_logs(
-        _list_replica_logs(cluster, bucket),
+        [_mark_unsynced(row, cluster, bucket) for row in rows] if disk else rows,
         pointers=_find_pointers([raft for raft in rafts if raft]) if indexes else (),
         blocked=cluster.simulation.links.cut_directions,
         title=title or _TITLE,
     )
+
+
+def _mark_unsynced(log: ServerLog, cluster: SimulatedCluster, bucket: str) -> ServerLog:
+    records = cluster.simulation.records.history()
+    (state,) = servers_at(records, group_name(bucket), servers=[log.name])
+    synced = state.log_end - (state.unsynced or 0)
+    if log.entries and (log.entries[0].index, log.entries[0].text) == (1, "members"):
+        synced = max(synced, 1)  # a replicated log begins on disk
+    return replace(log, unsynced=range(max(synced, log.compacted) + 1, log.last_index + 1))
 
 
 def _require_bucket(cluster: BaseCluster, bucket: str, function: str) -> SimulatedCluster:
@@ -102,11 +119,12 @@ def _find_pointers(replicas: Sequence[Raft]) -> list[Pointers]:
     return [Pointers(peer.name, peer.match, peer.next) for peer in followers]
 
 
-def _read_harness(group: RaftHarness) -> list[ServerLog]:
+def read_harness(group: RaftHarness) -> list[ServerLog]:
+    """Return one row for each server of a harness."""
     return [
         replace(
             _add_vote(convert_state(group.state(name)), group),
-            truncated=tuple(LogEntry(e.index, e.term, _label(e)) for e in group.truncated[name]),
+            truncated=tuple(map(convert_entry, group.truncated[name])),
             down=name not in group.running,
         )
         for name in sorted(group.names)
@@ -130,6 +148,11 @@ def _add_vote(log: ServerLog, group: RaftHarness) -> ServerLog:
 def _label(entry: Entry) -> str:
     label = {EntryKind.NOOP: "no-op", EntryKind.MEMBERS: "members"}.get(entry.kind)
     return label or decode_text(entry.data)
+
+
+def convert_entry(entry: Entry) -> LogEntry:
+    """Return a Raft entry as a box for `server_logs`."""
+    return LogEntry(entry.index, entry.term, _label(entry))
 
 
 def convert_state(state: State, label: Callable[[Entry], str] = _label) -> ServerLog:
