@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry, EntryKind, HardState, decode_members
 from kvcore.raft.messages import InstallSnapshot, Message
-from kvcore.raft.state import Ready
+from kvcore.raft.state import Ready, State
 from kvcore.structs import FrozenStruct
 
 _CHUNK_BYTES = 26  # Small, so that a short snapshot still takes several messages.
@@ -26,6 +26,16 @@ class DiskImage(FrozenStruct):
     machine: _Commands = ()  # The state machine is the list of applied commands.
     applied: int = 0
     partial_snapshot: bytes = b""
+
+
+class ServerStep(FrozenStruct):
+    """How a server responded to one event. `received` is None unless the event was a message."""
+
+    received: Message | None
+    before: State
+    after: State
+    sent: tuple[Addressed, ...]
+    trace_length: int  # of the harness's trace, after the step
 
 
 class HarnessServer:

@@ -37,7 +37,7 @@ from kvcore.raft.state import (
     recover_state,
     rejoining_state,
 )
-from kvcore.verify.harness_server import Addressed, DiskImage, HarnessServer
+from kvcore.verify.harness_server import Addressed, DiskImage, HarnessServer, ServerStep
 from kvcore.verify.invariants import Invariants, InvariantViolated
 from kvcore.verify.model_checker import describe_message
 
@@ -96,6 +96,9 @@ class RaftHarness:
         truncated: By server, the entries that it removed from the end of its log.
         elected: The (leader, term) of each successful election.
         timeouts: How often a follower's election timeout expired.
+        steps: Each event that a custom class has handled, with its response.
+        handling: The message that a server is handling. It stays set if the server raises.
+        scripted_senders: The servers that `inject` has spoken for since they last took part.
     """
 
     def __init__(
@@ -124,6 +127,9 @@ class RaftHarness:
         self.truncated: dict[str, list[Entry]] = defaultdict(list)
         self.elected: list[tuple[str, int]] = []
         self.timeouts = 0
+        self.steps: list[ServerStep] = []
+        self.handling: Message | None = None
+        self.scripted_senders: set[str] = set()
         self.rng = Random(f"{seed}/network")
         self._classes = dict.fromkeys(self.names, peers or consensus) | {self.names[0]: consensus}
         self._seed, self._rules, self._batching = seed, rules, batching
@@ -265,7 +271,7 @@ class RaftHarness:
 
     def deliver_at(self, position: int, *, duplicate: bool = False) -> None:
         """Deliver `in_flight[position]`. `duplicate` leaves a copy in flight."""
-        self.inject(*(self.in_flight[position] if duplicate else self.in_flight.pop(position)))
+        self._deliver(*(self.in_flight[position] if duplicate else self.in_flight.pop(position)))
 
     def deliver_all(self) -> None:
         """Deliver all messages in order, including the replies. Raises `LivelockError`."""
@@ -288,9 +294,7 @@ class RaftHarness:
 
     def inject(self, to: str, message: Message) -> None:
         """Deliver any message, such as an old or a handwritten one, if the recipient is up."""
-        if self.servers[to].is_up:
-            self._receive(to, message)
-            self.flush(to)
+        self._deliver(to, message, is_scripted=True)
 
     def drop(self) -> None:
         """Drop all Raft messages in flight."""
@@ -331,7 +335,7 @@ class RaftHarness:
             if arrivals and arrivals[0][0] <= min(deadlines[name], end):
                 arrival, _, (name, message) = heapq.heappop(arrivals)
                 self.now = max(self.now, arrival)
-                self.inject(name, message)
+                self._deliver(name, message)
             elif deadlines[name] <= end:
                 self.fire_timer(name)
             else:
@@ -476,6 +480,7 @@ class RaftHarness:
         Call this after using a server's `Raft` directly, as in `group["a"].transfer(...)`.
         """
         server, has_output = self.servers[name], False
+        before, sent_before = server.raft.state, len(self.in_flight)
         while (ready := server.raft.ready()) is not None:
             has_output = True
             self._record_output(name, ready)
@@ -484,6 +489,9 @@ class RaftHarness:
             if self.auto_sync:
                 self.sync(name)
         self._record_role(name, server)
+        if self._classes.get(name):
+            after, sent = server.raft.state, tuple(self.in_flight[sent_before:])
+            self.steps.append(ServerStep(self.handling, before, after, sent, len(self.trace)))
         if self._invariants:
             self._invariants.observe({n: s.raft.state for n, s in self.servers.items() if s.is_up})
         return has_output
@@ -505,6 +513,17 @@ class RaftHarness:
         for to, message in messages:
             if (sender, to) not in self.blocked_links:
                 self.in_flight.append((to, message))
+
+    def _deliver(self, to: str, message: Message, *, is_scripted: bool = False) -> None:
+        if not self.servers[to].is_up:
+            return
+        self.handling = message
+        self.scripted_senders -= {message.sender, to}
+        if is_scripted:
+            self.scripted_senders.add(message.sender)
+        self._receive(to, message)
+        self.flush(to)
+        self.handling = None
 
     def _receive(self, to: str, message: Message) -> None:
         if self._trace_messages:

@@ -3,18 +3,26 @@
 Each `defer_*` function returns a verdict's `diagram`, which draws nothing until it is called.
 """
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from itertools import pairwise
 from typing import TypeAlias, cast
 
 from msgspec.structs import astuple, replace
 
+from kvcore.cluster import BaseCluster
+from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.frames import decode_text
 from kvcore.lab.checks.feedback import clip
 from kvcore.lab.diagrams.messages import place_call
 from kvcore.lab.diagrams.raft_logs import convert_state, logs
+from kvcore.limits import SECOND_NS
+from kvcore.player.call_text import describe
+from kvcore.raft.state import State
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.kv_protocol import parse_reply, parse_request
+from kvcore.verify.invariants import ELECTION_SAFETY
 from kvcore.verify.model_checker import Counterexample
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
@@ -24,7 +32,7 @@ from kvcore.viz.spacetime import TimelineCall, call_diagram
 
 DeferredDiagram: TypeAlias = Callable[[], Picture]
 
-_REQUESTS_COUNT = 8  # more labels would overlap
+_REQUESTS_COUNT = 9  # more labels would overlap
 _ENTRIES_COUNT = 42
 _KEY_CHARACTERS = 10
 
@@ -32,13 +40,14 @@ _KEY_CHARACTERS = 10
 def defer_interleaving(
     exchanges: Sequence[Exchange], *, label_keys: bool = False
 ) -> DeferredDiagram | None:
-    """Return a space-time diagram of the first requests, or None if there are none.
+    """Return a space-time diagram of the requests, or None if there are none or too many.
 
-    With `label_keys`, each request is labeled with its key instead of its value.
+    Retries at the end may be left out. With `label_keys`, each request is labeled with its key
+    instead of its value.
     """
-    if not exchanges:
-        return None
     shown = exchanges[:_REQUESTS_COUNT]
+    if not shown or set(map(describe, exchanges)) != set(map(describe, shown)):
+        return None
     start = min(exchange.sent for exchange in shown)
     calls = [place_call(exchange, start) for exchange in shown]
     if label_keys:
@@ -52,29 +61,31 @@ def _label_with_key(call: TimelineCall, exchange: Exchange) -> TimelineCall:
     request = parse_request(exchange.subject, exchange.headers, exchange.payload)
     if request is None:
         return call
-    mark = " ✗" if call.outcome == "failed" else ""
+    is_deleted = parse_reply(exchange.answer_headers, exchange.answer).is_tombstone
+    mark = " ✗" if call.outcome == "failed" or is_deleted else ""
     return replace(call, label=f"{request.op} {clip(request.key, _KEY_CHARACTERS)}{mark}")
 
 
-def defer_writes(exchanges: Iterable[Exchange]) -> DeferredDiagram | None:
-    """Return a strip of the writes to the key used last, or None if they are not all known."""
-    calls = [
-        (request, exchange)
-        for exchange in exchanges
-        if (request := parse_request(exchange.subject, exchange.headers, exchange.payload))
-    ]
-    if not calls:
-        return None
-    last, writes = calls[-1][0], []
-    for request, exchange in calls:
-        if request.op == "get" or (request.bucket, request.key) != (last.bucket, last.key):
+def defer_writes(
+    cluster: BaseCluster, key: str, ttl_seconds: float = math.inf
+) -> DeferredDiagram | None:
+    """Return a strip of the writes to `key` so far, or None if they are not all known."""
+    simulation = cast("SimulatedCluster", cluster).simulation
+    writes, times = [], []
+    for exchange in sorted(simulation.requests(), key=lambda exchange: exchange.answered or 0):
+        request = parse_request(exchange.subject, exchange.headers, exchange.payload)
+        if request is None or request.op == "get" or request.key != key:
             continue
         if exchange.answered is None:
             return None  # the write may have been stored, so a strip without it would mislead
         reply = parse_reply(exchange.answer_headers, exchange.answer)
         if reply.outcome == "ok":
-            writes.append(build_strip_entry(reply.revision, last.key, request.value, request.op))
-    return defer_strip(writes, f"The writes to {last.key!r} in the failing run") if writes else None
+            writes.append(build_strip_entry(reply.revision, key, request.value, request.op))
+            times.append(exchange.answered)
+    for index, (stored, replaced) in enumerate(pairwise([*times, simulation.now])):
+        if replaced - stored >= ttl_seconds * SECOND_NS:
+            writes[index] = replace(writes[index], state="removed", reason="expired")
+    return defer_strip(writes, f"The writes to {key!r} in the failing run") if writes else None
 
 
 class _ValueEntry(StripEntry):
@@ -113,7 +124,21 @@ def defer_logs(group: RaftHarness) -> DeferredDiagram:
     return partial(logs, group, title="The servers at the end of the failing run")
 
 
+def defer_states(states: Iterable[State], title: str) -> DeferredDiagram:
+    """Return a diagram of some servers at an earlier moment of the run."""
+    rows = [convert_state(state) for state in states]
+    return partial(server_logs, rows, title=title, is_whole_group=False)
+
+
 def defer_violation(counterexample: Counterexample) -> DeferredDiagram | None:
     """Return a diagram of the state that violates a safety property, if one was reached."""
     rows = [convert_state(state) for state in counterexample.states]
+    if counterexample.name == ELECTION_SAFETY:  # The first leader may have restarted since.
+        first, *_, term = counterexample.evidence.split()
+        rows = [
+            replace(row, status=f"led term {term}")
+            if row.name == first and row.role != "leader"
+            else row
+            for row in rows
+        ]
     return partial(server_logs, rows, title=f"{counterexample.name} is violated") if rows else None

@@ -605,3 +605,32 @@ class RaftSendsOwnTermAsPreviousTerm(_Base):
     def send_entries(self, follower):
         previous, term = self.previous_index[follower], self.term
         self.send(follower, AppendEntries(self.me, term, previous, term, self.log[previous:], 1))
+
+
+@wrong_answer(hint="sends_first_entry")
+class RaftStartsNextIndexTooLow(_Base):
+    def on_vote_reply(self, reply, now):
+        super().on_vote_reply(reply, now)
+        self.previous_index = dict.fromkeys(self.others, len(self.log) - 1)
+
+
+@wrong_answer(hint="commits_before_log_check")
+class RaftCommitsFromRejectedMessage(_Base):
+    def send_reply(self, message, *, is_success, index):
+        if message.previous_index > len(self.log):
+            self.commit = max(self.commit, message.commit)
+        super().send_reply(message, is_success=is_success, index=index)
+
+
+@wrong_answer(hint="wrong_message")
+class RaftAcksOneTooMany(_Base):
+    def send_reply(self, message, *, is_success, index):
+        super().send_reply(message, is_success=is_success, index=index + is_success)
+
+
+@wrong_answer(hint="steps_down_early")
+class RaftStepsDownWithoutReply(_Base):
+    def on_timer(self, now):
+        if self.leader == self.me and not any(self.match.values()):
+            self.leader = ""
+        super().on_timer(now)

@@ -35,13 +35,12 @@ from kvcourse.exercises.build3_replication.run_schedule import (
         "appends_duplicates": "Messages can be duplicated, and a leader resends unacknowledged entries. Which of these does the follower already have?",
         "sends_no_reply": "The leader is waiting for an AppendReply. Where do you send it?",
         "wrong_reply_index": "Reply with the last index at which your log matches the leader's, not with the number of entries.",
-        "violates_interface": "Your class violated the interface. See the `observed` line for details.",
     },
     compare="One compares each entry's index with the log's length. The other slices off the entries that it already has.",
 )
 def check(replication: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Test the class as leader and as follower, each against the reference implementation."""
-    run_schedules(SCHEDULES, replication, seeds)
+    run_schedules(SCHEDULES, replication, seeds, check.wrong)
     return passed("works as leader and as follower with the reference implementation")
 
 
@@ -113,13 +112,11 @@ def _check_follower(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarn
     )
     group.put("a", "y=2")
     group.replicate("a")
-    commands = " and ".join(group.commands("b")) or "nothing"
+    commands = " and ".join(group.commands("b")) or "no commands"
     expect(commands == "x=1 and y=2", f"b has {commands}", "x=1 and y=2", "skips_entries")
 
 
-SCHEDULES: dict[Schedule, str] = dict.fromkeys(
-    (_check_leader, _check_follower), "violates_interface"
-)
+SCHEDULES: tuple[Schedule, ...] = (_check_leader, _check_follower)
 
 # Solutions, which `reveal` prints.
 

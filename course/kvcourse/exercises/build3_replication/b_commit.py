@@ -1,11 +1,11 @@
 """Exercise b3b: the leader commits entries that a majority has, and informs its followers."""
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import Any, NoReturn
 
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict, passed
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcore.raft.custom import AppendEntries, AppendReply
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.build3_replication import a_append_entries
@@ -30,23 +30,22 @@ from kvcourse.exercises.build3_replication.run_schedule import (
         "have = sorted([len(self.log), *self.match.values()], reverse=True); self.commit = max(self.commit, have[len(have) // 2]). In on_append: self.commit = max(self.commit, min(message.commit, last)), where last is the last index that this message covers.",
     ),
     wrong={
-        "never_commits": "A majority has this entry, and nothing is committed: the client waits. Who sets `commit`?",
+        "never_commits": "The client waits for this entry. Does on_append_reply record the reply's index in `match`, and compute `commit` from the match indexes?",
         "commits_on_append": "The entry is committed, but only the leader has it. What happens if the leader's disk is destroyed?",
         "commits_on_minority": "Only a minority has this entry. Does the leader count itself twice?",
-        "waits_for_all_replicas": "More than half of the servers have this entry, and one is down. Must a client wait until it is repaired?",
+        "waits_for_all_replicas": "More than half of the servers had this entry, counting the leader. If another server is down, must a client wait until it is repaired?",
         "treats_half_as_majority": "Two of four is not a majority: the other two could commit something else.",
         "follower_never_commits": "The leader has committed an entry, and a follower has it, too. How does the follower learn that it is committed?",
         "announces_wrong_commit": "The leader announced an uncommitted entry as committed. Which index belongs in the last field of AppendEntries?",
         "follower_commits_early": "This follower committed an entry before the leader did. Which server knows what a majority has?",
         "commits_beyond_log": "The leader has committed more than this follower has. How much of that can the follower know to be committed?",
-        "violates_interface": "Your class violated the interface. See the `observed` line for details.",
         "breaks_earlier_step": "This rule is from step 1. Run the check b3a again for a specific hint.",
     },
     compare="One sorts the match indexes and takes the median. The other counts the replicas of each index, starting from the last.",
 )
 def check(replication: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Deliver an entry to one follower at a time, in groups of two to five."""
-    run_schedules(SCHEDULES, replication, seeds)
+    run_schedules(SCHEDULES, replication, seeds, check.wrong)
     return passed("groups of 2, 3, 4 and 5 commit an entry exactly when a majority has it")
 
 
@@ -61,19 +60,9 @@ def _check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[R
                 group.exchange("a", follower)
             is_committed, has_majority = index in group.committed, 2 * count > len(names)
             observed = f"{count} of {len(names)} servers have the entry, and it is"
-            if has_majority:
-                hint = (
-                    "waits_for_all_replicas"
-                    if count < len(names) and len(names) > 2
-                    else "never_commits"
-                )
-                hint = (
-                    "never_commits"
-                    if names == "abc" and not group.consensus("a").commit > 1
-                    else hint
-                )
-                expect(is_committed, f"{observed} not committed", "committed: more than half", hint)
-            else:
+            if has_majority and not is_committed:
+                _reject_late_commit(group, index, count)
+            if not has_majority:
                 hint = (
                     "commits_on_append"
                     if count == 1
@@ -94,6 +83,21 @@ def _check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[R
                 expect(
                     announced < index, observed, f"at most {index - 1}", "announces_wrong_commit"
                 )
+
+
+def _reject_late_commit(group: RaftHarness, index: int, majority: int) -> NoReturn:
+    """Deliver the entry to the other followers too, to tell a late commit from none at all."""
+    group.exchange("a")
+    size, required = len(group.names), f"committed once {majority} servers have it"
+    for name in group.names:
+        observed = f"no message is lost, but {name} does not receive entry {index}"
+        expect("x=1" in group.commands(name), observed, "it does", "breaks_earlier_step")
+    observed = f"all {size} servers have entry {index}, and it is not committed"
+    expect(index in group.committed, observed, required, "never_commits")
+    observed = (
+        f"entry {index} is now committed, but was not when {majority} of {size} servers had it"
+    )
+    raise Rejected(observed, required, hint="waits_for_all_replicas")
 
 
 def _check_follower_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -124,7 +128,7 @@ def _check_commit_within_log(factory: Callable[..., Any], seed: int) -> Iterator
     commit = group.consensus("b").commit
     last = first.previous_index + 1
     has_entry = group.state("b").log.last_index == last
-    expect(has_entry, f"b does not append entry {last}", "it appends it", "violates_interface")
+    expect(has_entry, f"b does not append entry {last}", "it appends it", "unexplained")
     observed = f"b has the entries up to {last}, the leader says commit={late.commit}"
     expect(
         commit <= last,
@@ -134,12 +138,12 @@ def _check_commit_within_log(factory: Callable[..., Any], seed: int) -> Iterator
     )
 
 
-SCHEDULES: dict[Schedule, str] = {
-    _check_majority_commit: "violates_interface",
-    _check_follower_commit: "violates_interface",
-    _check_commit_within_log: "commits_beyond_log",
-    combine_schedules(a_append_entries.SCHEDULES, "breaks_earlier_step"): "breaks_earlier_step",
-}
+SCHEDULES: tuple[Schedule, ...] = (
+    _check_majority_commit,
+    _check_follower_commit,
+    _check_commit_within_log,
+    combine_schedules(a_append_entries.SCHEDULES, "breaks_earlier_step"),
+)
 
 # Solutions, which `reveal` prints.
 

@@ -32,7 +32,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
     ),
     wrong={
         "never_resends": "A message was lost, and the follower still lacks the entry after several heartbeats. From which index does the leader send, and when does that change?",
-        "accepts_log_gap": "These entries follow one that this follower lacks. Appending them would leave a gap.",
+        "accepts_log_gap": "These entries follow one that this follower lacks. Appending them would leave a gap, so reply with is_success=False.",
         "wrong_reply_index": "The leader resumes after the index in your reply, and may count you up to it. What is your last index?",
         "truncates_on_old_message": "A delayed message removed entries that this follower had acknowledged. Does a shorter message say anything about later entries?",
         "counts_unacked_entries": "The follower replied to an older message and never received this entry. Which index does its reply contain?",
@@ -47,7 +47,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
 )
 def check(replication: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Run one schedule per kind of fault, then those of the earlier steps, then random walks."""
-    run_schedules(SCHEDULES, replication, seeds, walks=4, elections=False)
+    run_schedules(SCHEDULES, replication, seeds, check.wrong, walks=4, elections=False)
     return passed("handles lost, delayed and duplicated messages, restarts, and random walks")
 
 
@@ -59,7 +59,7 @@ def _check_lost_message(factory: Callable[..., Any], seed: int) -> Iterator[Raft
     group.drop()
     for _ in range(3):
         group.replicate("a")
-    commands = " and ".join(group.commands("b")) or "nothing"
+    commands = " and ".join(group.commands("b")) or "no commands"
     expect(
         commands == "x=1", f"b has {commands}", "x=1: three heartbeats came since", "never_resends"
     )
@@ -171,7 +171,7 @@ def _check_catch_up(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarn
     group.restart("b")
     for _ in range(4):
         group.replicate("a")
-    commands = ", ".join(group.commands("b")) or "nothing"
+    commands = ", ".join(group.commands("b")) or "no commands"
     expect(
         commands == "x=1, y=2, z=3",
         f"b was down, and has {commands}",
@@ -204,19 +204,19 @@ def _check_random_faults(factory: Callable[..., Any], seed: int) -> Iterator[Raf
             "replicas_never_converge",
         )
     observed = f"{len(group.committed)} of 12 commands are committed"
-    expect(len(group.committed) == len(expected), observed, "all 12", "replicas_never_converge")
+    expect(len(group.committed) == len(expected), observed, "all 12", "unexplained")
 
 
-SCHEDULES: dict[Schedule, str] = {
-    _check_log_gap: "accepts_log_gap",
-    _check_delayed_message: "truncates_on_old_message",
-    _check_monotonic_commit: "commit_index_decreases",
-    _check_lost_message: "never_resends",
-    _check_delayed_reply: "counts_unacked_entries",
-    _check_catch_up: "fails_to_backtrack",
-    _check_random_faults: "replicas_never_converge",
-    combine_schedules(b_commit.SCHEDULES, "breaks_earlier_step"): "breaks_earlier_step",
-}
+SCHEDULES: tuple[Schedule, ...] = (
+    _check_log_gap,
+    _check_delayed_message,
+    _check_monotonic_commit,
+    _check_lost_message,
+    _check_delayed_reply,
+    _check_catch_up,
+    _check_random_faults,
+    combine_schedules(b_commit.SCHEDULES, "breaks_earlier_step"),
+)
 
 # Solutions, which `reveal` prints.
 

@@ -1,7 +1,6 @@
 """Run scripted schedules and random walks on a learner's class."""
 
-import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
 from types import MappingProxyType
@@ -10,24 +9,21 @@ from typing import Any, NoReturn, TypeAlias
 from kvcore.custom_code import CustomCodeError
 from kvcore.lab.checks.calls import find_variable
 from kvcore.lab.checks.cases import mark_case, run_case
-from kvcore.lab.checks.check_diagrams import defer_logs
 from kvcore.lab.checks.feedback import Rejected
-from kvcore.verify import invariants
 from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import LivelockError, NoMessageError, NotElectedError, RaftHarness
 from kvcore.verify.random_walk import WalkFailure, random_walk
+from kvcourse.exercises.build3_replication.diagnosis import (
+    SYMPTOMS,
+    describe_invariant,
+    explain_error,
+    find_stopped_server,
+    find_wrong_message,
+)
+from kvcourse.exercises.build3_replication.failure_picture import defer_failure
 
 TRACE_LINES = 60
-PEER_PREFIXES = ("SmallRaft.", "Reference.")  # error prefixes of the reference peers
 _HARNESS_ERRORS = InvariantViolated, NotElectedError, NoMessageError, LivelockError, CustomCodeError
-INVARIANTS = {
-    invariants.ELECTION_SAFETY: "at most one leader per term",
-    invariants.LEADER_COMPLETENESS: "every later leader has all committed entries",
-    invariants.LEADER_APPEND_ONLY: "a leader never removes or replaces its own entries",
-    invariants.LOG_MATCHING: "logs that share an entry are identical up to it",
-    invariants.STATE_MACHINE_SAFETY: "all servers commit the same entry at each index",
-    "Commit Quorum": "an entry is committed only once a majority has stored it",
-}
 WALK_HINT = "A random walk with reordered, duplicated and lost messages and restarts found this. The replay runs only the steps that matter. At which step does a server first break a rule?"
 
 
@@ -56,10 +52,10 @@ def combine_schedules(schedules: Iterable[Schedule], hint: str) -> Schedule:
 
 
 def run_schedules(
-    schedules: Mapping[Schedule, str],
+    schedules: Sequence[Schedule],
     factory: Callable[..., Any],
     seeds: Iterable[int],
-    error_hints: Mapping[str, str] = MappingProxyType({}),
+    hints: Collection[str],
     *,
     walks: int = 0,
     elections: bool = True,
@@ -71,11 +67,10 @@ def run_schedules(
     as one more, and run only after all others pass, because a schedule has a more specific hint.
 
     Args:
-        schedules: The schedules, each with the hint key for errors that `error_hints` lacks.
-            A schedule yields each harness before using it, so that a rejection can show its trace.
+        schedules: Each yields a harness before using it, so that a rejection can show its trace.
         factory: The learner's class.
         seeds: Each seed runs all schedules.
-        error_hints: Hint keys by substring of an invariant or interface violation.
+        hints: The exercise's hint keys. An error gets one only if that hint is known to fit.
         walks: The number of random walks per seed.
         elections: Whether followers time out during the walks.
         milestones: Named groups of the schedules, for the verdict. The last includes the walks.
@@ -83,8 +78,8 @@ def run_schedules(
     for seed in seeds:
         passing: list[Schedule] = []
         try:
-            for schedule, hint in schedules.items():
-                _run_schedule(schedule, factory, seed, hint, error_hints)
+            for schedule in schedules:
+                _run_schedule(schedule, factory, seed, hints)
                 passing.append(schedule)
             for walk_seed in range(seed * walks, (seed + 1) * walks):
                 walk = partial(_run_walk, seed=walk_seed, elections=elections)
@@ -94,7 +89,8 @@ def run_schedules(
         else:
             continue
         # Servers that never stop replying would exhaust the time limit in a timed run.
-        rest = [] if rejection.hint == "endless" else list(schedules)[len(passing) + 1 :]
+        is_endless = isinstance(rejection.__context__, LivelockError)
+        rest = [] if is_endless else schedules[len(passing) + 1 :]
         passing += [later for later in rest if _passes(later, factory, seed)]
         rejection.score = len(passing), len(schedules) + bool(walks)
         rejection.milestones = " · ".join(_score_milestones(milestones, passing, walks))
@@ -142,7 +138,7 @@ def _reject_walk(failure: WalkFailure, seed: int, factory: Callable[..., Any]) -
     setup = f'group = RaftHarness("{_choose_names(seed)}", {name}, seed={seed})'
     raise Rejected(
         str(failure.error),
-        _describe_invariant(failure.error),
+        describe_invariant(failure.error),
         hint="fails_random_walk",
         trace=[
             *_format_trace(failure.group),
@@ -151,7 +147,7 @@ def _reject_walk(failure: WalkFailure, seed: int, factory: Callable[..., Any]) -
             setup,
             *failure.script,
         ],
-        diagram=defer_logs(failure.group),
+        diagram=defer_failure(failure.group),
     ) from failure.error
 
 
@@ -165,8 +161,7 @@ def _run_schedule(
     schedule: Schedule,
     factory: Callable[..., Any],
     seed: int,
-    fallback: str = "",
-    error_hints: Mapping[str, str] = MappingProxyType({}),
+    hints: Collection[str] = (),
 ) -> None:
     group: RaftHarness | None = None
     try:
@@ -174,41 +169,25 @@ def _run_schedule(
             for group in schedule(factory, seed):  # noqa: B007 - the rejection needs the last one
                 pass
     except (Rejected, *_HARNESS_ERRORS) as error:
-        rejection = _explain_error(error, group, _find_hint(error, error_hints) or fallback)
-        if group is not None:
-            rejection.trace, rejection.diagram = _format_trace(group), defer_logs(group)
+        server = find_stopped_server(error)
+        if group and server and not any(server is group[name] for name in group.names):
+            group = None  # The server failed to start, perhaps in the schedule's next group.
+        rejection = error if isinstance(error, Rejected) else explain_error(error, group, hints)
+        if group is None:
+            raise rejection from None
+        is_lowered = rejection.hint == "commit_index_decreases"
+        rejection.trace = _format_trace(group)
+        rejection.diagram = defer_failure(group, is_commit_lowered=is_lowered)
+        if rejection.hint in SYMPTOMS and (cause := find_wrong_message(group, hints)):
+            # Amend the rejection instead of replacing it, because it carries the case to replay.
+            rejection.observed, rejection.required = cause.observed, cause.required
+            rejection.hint, rejection.diagram = cause.hint, cause.diagram
+            rejection.trace = cause.trace[-TRACE_LINES:]
         raise rejection from None
 
 
-def _describe_invariant(error: Exception) -> str:
-    return INVARIANTS.get(str(error).partition(":")[0], "Raft stays safe, and no server stops")
-
-
-def _explain_error(error: Exception, group: RaftHarness | None, hint: str) -> Rejected:
-    text = str(error)
-    match error:
-        case Rejected():
-            return error
-        case InvariantViolated():
-            return Rejected(text, _describe_invariant(error), hint=hint)
-        case NotElectedError():
-            return Rejected(text, "it wins the election")
-        case NoMessageError():
-            return Rejected(text, "a request or its reply")
-        case LivelockError():
-            return Rejected(text, "the message exchange terminates", hint="endless")
-    if group is not None and text.startswith(PEER_PREFIXES):
-        received = [line for line in group.trace if " receives from " in line]
-        observed = f"{(received or group.trace)[-1]}; it cannot process that message"
-        return Rejected(observed, "a valid message", hint="answer")
-    observed = f"your server has stopped: {text}"
-    if re.match(r"\S+, line \d+: ", text):
-        return Rejected(observed, "no exception", hint="error")
-    return Rejected(observed, "behavior that the interface allows", hint=hint)
-
-
 def describe_unstored_logs(group: RaftHarness) -> Iterator[str]:
-    """Describe each `self.log` that differs from the stored log, which the diagram shows."""
+    """Describe each `self.log` that differs from the stored log."""
     for name in group.names:
         own_log = getattr(group.consensus(name), "log", None)
         if isinstance(own_log, list) and own_log != list(group.state(name).log.entries):
@@ -216,10 +195,6 @@ def describe_unstored_logs(group: RaftHarness) -> Iterator[str]:
                 f"#{getattr(e, 'index', '?')} (term {getattr(e, 'term', '?')})" for e in own_log
             )
             yield f"self.log of {name} differs from its stored log: {entries or 'empty'}"
-
-
-def _find_hint(error: Exception, error_hints: Mapping[str, str]) -> str:
-    return next((hint for substring, hint in error_hints.items() if substring in str(error)), "")
 
 
 def _format_trace(group: RaftHarness) -> tuple[str, ...]:

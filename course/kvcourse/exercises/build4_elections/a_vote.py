@@ -33,20 +33,19 @@ from kvcourse.exercises.build4_elections.replica import Replica
         "ignores_candidate_log": "The candidate's log lacks an entry that this voter has. It may be committed: what happens to it when this candidate leads?",
         "prefers_longer_log": "A longer log is not always more up to date: an old leader may have many unreplicated entries. Compare the terms of the last entries first.",
         "ignores_log_length": "Both logs end in the same term, and the candidate's is shorter. Which of the two may have entries that the other lacks?",
-        "rejects_equal_log": "The logs are equal and the server has not voted in this term, but it denied the vote. Is your comparison too strict?",
+        "rejects_equal_log": "The logs are equal and the server has not voted in this term, but it denied the vote. Is your comparison too strict? Without a vote, voted_for is '', not None.",
         "ignores_newer_term": "A server that sees a higher term must adopt it. What must become_follower(term) change?",
         "keeps_vote_across_terms": "This is a new term, and the server has not voted in it. What has it kept from the last one?",
         "records_denied_vote": "The server denied the first candidate, but still used up its vote. When do you set self.voted_for?",
         "votes_in_old_term": "The request is from an earlier term. Can a vote in that term still be valid?",
         "denies_repeated_request": "Your reply was lost, so the candidate asked again. It already has your vote.",
         "missing_vote_reply": "Reply to every vote request, and include your current term.",
-        "violates_interface": "Your class violated the interface. See the `observed` line for details.",
     },
     compare="One tests all three conditions in one expression. The other returns at the first that fails.",
 )
 def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Send one voter requests with various terms and logs."""
-    run_schedules(SCHEDULES, elections, seeds)
+    run_schedules(SCHEDULES, elections, seeds, check.wrong)
     return passed("12 candidates: later and earlier terms, longer and shorter logs")
 
 
@@ -190,8 +189,10 @@ def check_vote_persisted(factory: Callable[..., Any], seed: int) -> Iterator[Raf
     )
 
 
-SCHEDULES: dict[Schedule, str] = dict.fromkeys(
-    (check_voting_rules, check_denial_keeps_vote, check_vote_persisted), "violates_interface"
+SCHEDULES: tuple[Schedule, ...] = (
+    check_voting_rules,
+    check_denial_keeps_vote,
+    check_vote_persisted,
 )
 
 # Solutions, which `reveal` prints.

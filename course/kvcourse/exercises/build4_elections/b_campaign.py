@@ -20,7 +20,6 @@ from kvcourse.exercises.build4_elections.reference import Reference
 from kvcourse.exercises.build4_elections.replica import Replica
 
 MAX_REPEATED_REQUESTS = 100  # A candidate may resend its requests before it starts a new term.
-ERROR_HINTS = {"deadline()": "timer_not_reset"}
 
 
 @exercise(
@@ -39,22 +38,21 @@ ERROR_HINTS = {"deadline()": "timer_not_reset"}
         "missing_self_vote": "The candidate could still vote for another server in this term. Who should get its vote?",
         "wrong_last_entry": "Voters compare logs. Send the index of your last entry, then that entry's term.",
         "leads_without_majority": "The server became leader without a majority. The others could elect a second leader in this term.",
-        "waits_for_all_votes": "A majority has granted its votes. If another server is down, must the group wait for it?",
+        "waits_for_all_votes": "The candidate had a majority. Does it count its own vote? If another server is down, must the group wait for it?",
         "never_counts_votes": "Every vote was granted, but there is no leader. Where do you count votes and call self.become_leader(now)?",
-        "timer_not_reset": "After on_timeout, the deadline is not in the future. A candidate needs a timer too: call self.reset_timer(now). (Timeouts are in nanoseconds: 300 ms is 300_000_000.)",
+        "timer_not_reset": "After on_timeout, the deadline is too soon. Does a candidate call self.reset_timer(now)? Is your timeout in nanoseconds? 300 ms is 300_000_000.",
         "counts_duplicate_vote": "A duplicated reply was counted twice. What must you record about each vote?",
         "counts_old_vote": "You counted a vote from an earlier term. Do you check each reply's term, and clear the count for a new election?",
         "never_steps_down": "This leader saw a higher term and did not step down. What must become_follower(term) reset?",
         "candidate_keeps_leader": "A new term has no leader yet. What must a candidate do with self.leader, so that it counts votes and does not send clients to the old leader?",
         "counts_denied_vote": "This reply denies the vote. Check its is_granted field.",
-        "violates_interface": "Your class violated the interface. See the `observed` line for details.",
         "breaks_earlier_step": "This rule is from step 1. Run the check b4a again for a specific hint.",
     },
     compare="One keeps a set of voters. The other records the term in which each server last granted its vote.",
 )
 def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Run elections in groups of two to five, with delayed, duplicated and missing votes."""
-    run_schedules(SCHEDULES, elections, seeds, ERROR_HINTS)
+    run_schedules(SCHEDULES, elections, seeds, check.wrong)
     return passed("in groups of 2 to 5, a candidate wins exactly when it has a majority")
 
 
@@ -113,8 +111,11 @@ def check_majority_wins(factory: Callable[..., Any], seed: int) -> Iterator[Raft
                 for late in names[votes:]:
                     group.deliver("a", late)
                     group.deliver(late, "a")
-                hint = "waits_for_all_votes" if group.is_leader("a") else "never_counts_votes"
-                expect(leads, f"{observed} doesn't lead", "it leads", hint)
+                required = f"it leads with {votes} of {len(names)} votes, its own included"
+                observed = f"a has all {len(names)} votes, and doesn't lead"
+                expect(leads or group.is_leader("a"), observed, required, "never_counts_votes")
+                observed = f"a leads now, but did not when it had {votes} of {len(names)} votes"
+                expect(leads, observed, required, "waits_for_all_votes")
                 break
             expect(
                 not group.is_leader("a"),
@@ -211,23 +212,20 @@ def check_candidate_forgets_leader(factory: Callable[..., Any], seed: int) -> It
     group.replicate("b")
     group.crash("b")
     group.time_out("a")
-    observed = f"a campaigns in term {group['a'].term}, and its leader is still b"
+    observed = f"a times out and enters term {group['a'].term}, but still follows b"
     expect(not group["a"].leader, observed, "no leader yet in this term", "candidate_keeps_leader")
     group.elect("a", "c")
 
 
-SCHEDULES: dict[Schedule, str] = dict.fromkeys(
-    (
-        check_campaign,
-        check_majority_wins,
-        check_vote_counting,
-        check_step_down,
-        check_candidate_forgets_leader,
-        check_candidate_restart,
-    ),
-    "violates_interface",
+SCHEDULES: tuple[Schedule, ...] = (
+    check_campaign,
+    check_majority_wins,
+    check_vote_counting,
+    check_step_down,
+    check_candidate_forgets_leader,
+    check_candidate_restart,
+    combine_schedules(a_vote.SCHEDULES, "breaks_earlier_step"),
 )
-SCHEDULES[combine_schedules(a_vote.SCHEDULES, "breaks_earlier_step")] = "breaks_earlier_step"
 
 # Solutions, which `reveal` prints.
 

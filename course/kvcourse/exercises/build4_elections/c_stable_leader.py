@@ -26,7 +26,6 @@ from kvcourse.exercises.build4_elections.b_campaign import (
 MAX_ELECTION_SECONDS = 5.0
 MAX_TIMEOUTS = 40  # more timeouts in a row indicate endless split votes
 STABLE_SECONDS = 5.0
-ERROR_HINTS = {"deadline()": "timer_not_reset", "both lead": "elects_two_leaders"}
 
 
 @exercise(
@@ -43,7 +42,7 @@ ERROR_HINTS = {"deadline()": "timer_not_reset", "both lead": "elects_two_leaders
         "identical_timeouts": "The vote keeps splitting: all servers campaign together, vote for themselves, and wait equally long. What could make one of them go first?",
         "timeout_too_short": "A follower campaigned against a healthy leader. How does your timeout compare with the heartbeat interval?",
         "timeout_too_long": "Failover takes many seconds. How long is your election timeout?",
-        "timer_not_reset": "After on_timeout, the deadline is not in the future. A candidate needs a timer too: call self.reset_timer(now). (Timeouts are in nanoseconds: 300 ms is 300_000_000.)",
+        "timer_not_reset": "After on_timeout, the deadline is too soon. Does a candidate call self.reset_timer(now)? Is your timeout in nanoseconds? 300 ms is 300_000_000.",
         "elects_two_leaders": "Two servers lead in one term. Go back to the checks of steps 1 and 2, with `seeds=20`.",
         "timer_not_reset_on_vote": "The winner needs a moment to send its first heartbeat. What should a server do with its election timer when it grants a vote?",
         "unseeded_randomness": "The global `random` module is not seeded, so a failure could not be reproduced. Use self.rng.",
@@ -55,7 +54,7 @@ ERROR_HINTS = {"deadline()": "timer_not_reset", "both lead": "elects_two_leaders
 )
 def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Test failover with 10% message loss, the timer rules and the earlier steps; then run walks."""
-    run_schedules(SCHEDULES, elections, seeds, ERROR_HINTS, walks=5)
+    run_schedules(SCHEDULES, elections, seeds, check.wrong, walks=5)
     return passed(
         "groups elect a leader quickly, keep it, replace it, and stay safe in random walks"
     )
@@ -192,14 +191,14 @@ def campaigns_soon(group: RaftHarness) -> bool:
     return group.state("b").hard.term > term
 
 
-SCHEDULES: dict[Schedule, str] = {
-    check_competing_candidates: "identical_timeouts",
-    check_stable_leader: "identical_timeouts",
-    check_determinism: "identical_timeouts",
-    check_vote_resets_timer: "timer_not_reset_on_vote",
-    check_denial_keeps_timer: "timer_reset_on_denial",
-    combine_schedules(b_campaign.SCHEDULES, "breaks_earlier_step"): "breaks_earlier_step",
-}
+SCHEDULES: tuple[Schedule, ...] = (
+    check_competing_candidates,
+    check_stable_leader,
+    check_determinism,
+    check_vote_resets_timer,
+    check_denial_keeps_timer,
+    combine_schedules(b_campaign.SCHEDULES, "breaks_earlier_step"),
+)
 
 # Solutions, which `reveal` prints.
 

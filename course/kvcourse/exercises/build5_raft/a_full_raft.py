@@ -21,7 +21,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
     run_schedules,
 )
 from kvcourse.exercises.build4_elections.replica import Replica
-from kvcourse.exercises.build5_raft.mistakes import ERROR_HINTS, HINTS, MILESTONES, SCHEDULES
+from kvcourse.exercises.build5_raft.mistakes import HINTS, MILESTONES, SCHEDULES
 
 WALKS_PER_SEED = 30
 
@@ -44,9 +44,7 @@ def check(my_raft: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
         observed = f"{my_raft.__name__} inherits Replica, so the course's code replicates its log"
         required = "your own replication, with RaftMemberBase or no base class"
         raise Rejected(observed, required, hint="inherits_replica")
-    run_schedules(
-        SCHEDULES, my_raft, seeds, ERROR_HINTS, walks=WALKS_PER_SEED, milestones=MILESTONES
-    )
+    run_schedules(SCHEDULES, my_raft, seeds, HINTS, walks=WALKS_PER_SEED, milestones=MILESTONES)
     return passed(f"{len(SCHEDULES)} schedules and {WALKS_PER_SEED} random walks per seed")
 
 

@@ -6,9 +6,10 @@ of the interface. The peers are often `SmallRaft`, a correct implementation.
 
 from collections.abc import Callable, Iterator
 from random import Random
-from typing import Any
+from typing import Any, NoReturn
 
 from kvcore.custom_code import custom_code
+from kvcore.lab.checks.feedback import Rejected
 from kvcore.raft.custom import AppendEntries, AppendReply, RequestVote, VoteReply, new_entry
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.build3_replication.run_schedule import expect
@@ -23,25 +24,35 @@ def check_first_election(factory: Callable[..., Any], seed: int) -> Iterator[Raf
     """Check that a candidate with one of two other votes leads, and sends the right terms."""
     group = RaftHarness("abc", factory, seed=seed)
     yield group
-    expect(
-        group.campaign("a", "b"),
-        "a has b's vote, and doesn't lead",
-        "it leads",
-        "leadership_not_reported",
-    )
+    if not group.campaign("a", "b"):
+        _reject_lost_election(group)
     group.time_out("a")
     for message in group.pending("a", "b"):  # none until the learner writes replication
         if (
             isinstance(message, AppendEntries)
             and 0 < message.previous_index <= group["a"].last_index
         ):
+            observed = f"a leads term {message.term}, and steps down before any reply can arrive"
+            is_in_office = group.is_leader("a") or group["a"].term == message.term
+            expect(is_in_office, observed, "it sends another heartbeat", "steps_down_early")
             terms = group["a"].term, group.state("a").log.term(message.previous_index)
             expect(
                 (message.term, message.previous_term) == terms,
-                f"a sends term={message.term} and previous_term={message.previous_term}",
+                f"a sends term={message.term}, previous_index={message.previous_index} and previous_term={message.previous_term}",
                 f"a's term, {terms[0]}, and the term of entry {message.previous_index}, {terms[1]}",
                 "sends_wrong_term",
             )
+
+
+def _reject_lost_election(group: RaftHarness) -> NoReturn:
+    """Name the first step of a's election that didn't happen."""
+    sent = [message for step in group.steps for to, message in step.sent if to != "c"]
+    votes = [message.is_granted for message in sent if isinstance(message, VoteReply)]
+    has_asked = any(isinstance(message, RequestVote) for message in sent)
+    expect(has_asked, "a times out but sends b no RequestVote", "it asks b", "missing_vote_request")
+    expect(bool(votes), "b does not reply to a's request", "a VoteReply", "missing_vote_reply")
+    expect(any(votes), "b denies a, which has the same log", "granted", "rejects_equal_log")
+    raise Rejected("a has b's vote, and doesn't lead", "it leads", hint="leadership_not_reported")
 
 
 def check_follower_knows_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -71,13 +82,16 @@ def check_first_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
     )
     group.replicate("a")
     for name in "abc":
-        commands = " and ".join(group.commands(name)) or "nothing"
+        commands = " and ".join(group.commands(name)) or "no commands"
         expect(
             commands == "x=1",
             f"after some heartbeats {name} has {commands}",
             "x=1",
             "never_replicates",
         )
+    last = group.state("a").log.last_index
+    observed = f"a appends x=1 as entry {last}, and propose returns {index}"
+    expect(index <= last, observed, f"{last}", "violates_interface")
     observed = "all three have x=1, and it is not committed"
     expect(index in group.committed, observed, "committed", "never_commits")
     group.replicate("a")
@@ -178,7 +192,7 @@ def check_conflict_truncation(factory: Callable[..., Any], seed: int) -> Iterato
         "b follows",
         "never_steps_down",
     )
-    commands = " and ".join(group.commands("b")) or "nothing"
+    commands = " and ".join(group.commands("b")) or "no commands"
     expect(
         commands == "x=1",
         f"a leads with x=1, and b has {commands}",
@@ -270,7 +284,7 @@ def check_log_mismatch(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
     group.drop()
     entry = new_entry(last + 3, term, b"far=1")
     group.inject("b", AppendEntries("a", term, last + 2, term, (entry,), last))
-    observed = f"b has entries up to {last}, and accepts entry {last + 3}"
+    observed = f"b has entries up to {last}, and doesn't reject entry {last + 3}"
     expect(
         "far=1" not in group.commands("b") and _was_rejected(group),
         observed,
@@ -279,9 +293,7 @@ def check_log_mismatch(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
     )
     group.drop()
     group.inject("b", AppendEntries("a", term + 1, last, term + 1, (), last))
-    observed = (
-        f"b's entry {last} has term {term}, but b accepts a heartbeat with previous_term={term + 1}"
-    )
+    observed = f"b's entry {last} has term {term}, but b doesn't reject a heartbeat with previous_term={term + 1}"
     expect(
         _was_rejected(group),
         observed,

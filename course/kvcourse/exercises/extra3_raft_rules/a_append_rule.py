@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from kvcore.custom_code import from_numpy
 from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.check_diagrams import defer_logs, defer_violation
+from kvcore.lab.checks.check_diagrams import defer_states, defer_violation
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.searches import Searches, search
@@ -87,7 +87,10 @@ class MonitoredGroup:
             actual: int | None = from_numpy(self._rule(log, previous_index, previous_term, entries))
             commit = self.group.state(name).commit
             message = previous_index, previous_term, entries
-            self.mistake = self.mistake or find_mistake(actual, log, message, commit, name)
+            if not self.mistake and (mistake := find_mistake(actual, log, message, commit, name)):
+                states = map(self.group.state, self.group.running)
+                mistake.diagram = defer_states(states, f"The servers when {name} called your rule")
+                self.mistake = mistake
             return actual
 
         return replace(PAPER, append_entries=checked_rule)
@@ -178,7 +181,7 @@ def _run_schedule(label: str, schedule: AppendSchedule, rule: Rule, seed: int) -
         f"  {name}  {format_entries(monitor.group.state(name).log.entries)}"
         for name in sorted(names)
     ]
-    monitor.mistake.trace, monitor.mistake.diagram = tuple(trace), defer_logs(monitor.group)
+    monitor.mistake.trace = tuple(trace)
     raise monitor.mistake
 
 

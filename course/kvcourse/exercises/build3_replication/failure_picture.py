@@ -1,0 +1,64 @@
+"""Draw the servers of a failed run as the verdict describes them."""
+
+from collections import Counter
+from functools import partial
+
+from msgspec.structs import replace
+
+from kvcore.lab.checks.check_diagrams import DeferredDiagram
+from kvcore.lab.diagrams.raft_logs import convert_entry, read_harness
+from kvcore.raft.custom import Entry
+from kvcore.verify.raft_harness import RaftHarness
+from kvcore.viz.figure import Picture
+from kvcore.viz.serverlogs import ServerLog, server_logs
+from kvcourse.exercises.build3_replication.parts import RaftMemberBase
+
+
+def defer_failure(group: RaftHarness, *, is_commit_lowered: bool = False) -> DeferredDiagram | None:
+    """Return a diagram of the learner's own attributes, which may differ from the stored state.
+
+    It omits the servers that the schedule speaks for, whose state doesn't match their messages.
+    """
+    if not all(_is_drawable(group.consensus(name)) for name in group.names):
+        return None
+    return partial(_draw_failure, group, is_commit_lowered)
+
+
+def _is_drawable(own: object) -> bool:
+    if not isinstance(own, RaftMemberBase):
+        return True
+    log, term, commit = (getattr(own, name, None) for name in ("log", "term", "commit"))
+    is_log = isinstance(log, list) and all(isinstance(entry, Entry) for entry in log)
+    return is_log and isinstance(term, int) and isinstance(commit, int)
+
+
+def _draw_failure(group: RaftHarness, is_commit_lowered: bool) -> Picture:
+    rows, title = [], "The stored logs when the check failed"
+    for row in read_harness(group):
+        own = group.consensus(row.name)
+        if row.name in group.scripted_senders:
+            continue
+        if isinstance(own, RaftMemberBase):
+            # `commit` starts at 0, although entry 1 is committed from the start.
+            commit = own.commit if is_commit_lowered else max(own.commit, row.commit)
+            rows.append(_show_own_log(replace(row, term=own.term, commit=commit), own.log))
+            title = "The servers when the check failed"
+        else:
+            rows.append(row)
+    if scripted := ", ".join(sorted(group.scripted_senders)):
+        title += f" (scripted, so not shown: {scripted})"
+    return server_logs(rows, title=title, is_whole_group=not scripted)
+
+
+def _show_own_log(row: ServerLog, log: list[Entry]) -> ServerLog:
+    counts = Counter(sorted(map(convert_entry, log), key=lambda entry: entry.index))
+    entries = [replace(e, text=f"{n} × {e.text}") if n > 1 else e for e, n in counts.items()]
+    faults = {
+        "duplicate entries": len(entries) < len(log),
+        "gap in log": any(entry.index > len(entries) for entry in entries),
+        f"commit={row.commit}": row.commit > len(entries),  # its line stops at the last entry
+    }
+    status = next((fault for fault, is_present in faults.items() if is_present), "")
+    if removed := tuple(entry for entry in row.entries if entry not in counts):
+        row = replace(row, truncated=removed, removal_label="removed from self.log")
+    return replace(row, entries=tuple(entries), status=status)
