@@ -10,6 +10,7 @@ from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.exercise import grade
 from kvcourse.exercises.lesson16_fleet import d_game_day
 from kvcourse.exercises.lesson16_fleet.d_game_day import COMPONENT_EXERCISES, components_with_watch
+from kvcourse.exercises.lesson16_fleet.experiments import reference_day
 from kvcourse.exercises.lesson16_fleet.game_day import run_game_day
 from tests.lessons.wrong_answers import exercise_16c
 from tests.support.grading import TIMEOUT_FACTOR
@@ -29,7 +30,7 @@ def test_rejects_every_wrong_component_even_if_the_days_pass(component, exercise
         result = grade("16d", (components,), timeout_factor=TIMEOUT_FACTOR)
         assert result.hint_id == "16d.component_fails", name
         assert result.verdict.score == (2, 7)
-        assert result.verdict.diagram is passing_day.draw
+        assert result.verdict.diagram is not passing_day.draw
 
 
 @pytest.mark.slow
@@ -60,3 +61,11 @@ def test_rollout_may_use_a_monotonic_deadline():
 def test_check_is_not_timed_as_a_call_of_the_solution_in_its_file(monkeypatch):
     monkeypatch.setattr(sandbox, "CALL_SECONDS", 0)
     assert grade("16c", (components_with_watch["rollout"],), timeout_factor=TIMEOUT_FACTOR)
+
+
+@pytest.mark.slow
+def test_only_the_detailed_picture_names_promotions():
+    """Notebooks of release 0.3.0 keep their picture."""
+    day = reference_day(seed=2)
+    assert ">v2 promoted<" in day.draw(detailed=True).svg
+    assert ">v2 for all<" in day.draw().svg

@@ -20,14 +20,13 @@ time, which take no real time.
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.custom_code import from_numpy
 from kvcore.lab.checks import sandbox
-from kvcore.lab.checks.check_diagrams import defer_writes
-from kvcore.lab.checks.feedback import Rejected, clip
+from kvcore.lab.checks.feedback import clip
 from kvcore.limits import SECOND_NS
 
 VIRTUAL_SECONDS = 600.0
@@ -46,18 +45,12 @@ def in_simulation(
 ) -> T:
     """Run `scenario(cluster, *answers, seed)` in a new cluster and return its result.
 
-    A rejection without a diagram gets one of the writes to the key that was used last.
     `options` are passed to `Simulation`, such as `names=("harbor",)`.
     """
 
     async def main(cluster: BaseCluster) -> T:
         with sandbox.extend_trace(lambda: format_recent_messages(cluster)):
-            try:
-                return await scenario(cluster, *answers, seed)
-            except Rejected as rejection:
-                simulation = cast("SimulatedCluster", cluster).simulation
-                rejection.diagram = rejection.diagram or defer_writes(simulation.requests())
-                raise
+            return await scenario(cluster, *answers, seed)
 
     return run_isolated(main, seed=seed, servers=servers, **options)
 

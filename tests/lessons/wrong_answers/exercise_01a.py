@@ -24,6 +24,11 @@ async def get_text_empty_is_none(kv, key):
     return entry.value.decode("utf-8", errors="replace") if entry.value else None
 
 
+@wrong_answer(hint="")
+async def get_text_returns_nothing(kv, key):
+    await kv.status()
+
+
 @wrong_answer(hint="value_not_decoded")
 async def get_text_returns_bytes(kv, key):
     try:

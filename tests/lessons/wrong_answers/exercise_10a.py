@@ -33,7 +33,7 @@ async def fetch_forever(subscription, timeout=5):
             yield message
 
 
-@wrong_answer(hint="credited_twice")
+@wrong_answer(hint="done_key_too_late")
 async def work_with_marker_afterward(subscription, kv):
     async for message in fetch_forever(subscription):
         key = f"done.{message.metadata.sequence.stream}"
@@ -60,7 +60,7 @@ async def work_without_revision(subscription, kv):
         await kv.update(json.loads(message.data)["account"], b"{}")
 
 
-@wrong_answer(hint="payment_lost")
+@wrong_answer(hint="done_key_too_early")
 async def work_with_marker_first(subscription, kv):
     async for message in fetch_forever(subscription):
         with suppress(KeyWrongLastSequenceError):
@@ -69,11 +69,19 @@ async def work_with_marker_first(subscription, kv):
         await message.ack()
 
 
-@wrong_answer(hint="payment_lost")
+@wrong_answer(hint="one_sequence_number")
 async def work_with_highest_id(subscription, kv):
     async for message in fetch_forever(subscription):
         number = message.metadata.sequence.stream
         await add_amount(kv, message, lambda account, n=number: account.get("n", 0) >= n, n=number)
+        await message.ack()
+
+
+@wrong_answer(hint="one_sequence_number")
+async def work_with_latest_id(subscription, kv):
+    async for message in fetch_forever(subscription):
+        number = message.metadata.sequence.stream
+        await add_amount(kv, message, lambda account, n=number: account.get("n") == n, n=number)
         await message.ack()
 
 

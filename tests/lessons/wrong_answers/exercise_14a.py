@@ -32,6 +32,17 @@ async def release_deletes_any_owner(kv, lock, token):
     return await kv.delete(lock)
 
 
+@wrong_answer(hint="misreports_release", part="release")
+async def release_returns_none_after_rejection(kv, lock, token):
+    with contextlib.suppress(APIError):
+        return await kv.delete(lock, last=token)
+
+
+@wrong_answer(hint="token_not_returned", part="acquire")
+async def acquire_returns_nothing(kv, lock, owner):
+    await acquire_create_and_delete(kv, lock, owner)
+
+
 @wrong_answer(hint="ignores_expiry", part="release")
 async def release_true_when_expired(kv, lock, token):
     try:

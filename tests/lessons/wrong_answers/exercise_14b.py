@@ -286,3 +286,9 @@ async def elect_deletes_after_two_failed_renewals(kv, name, job):
 @wrong_answer(hint="releases_before_stop", part="run_elector")
 async def elect_deletes_after_three_failed_renewals(kv, name, job):
     await _elect(kv, job, renew=partial(_renew_with_attempts_or_release, 3), period=1)
+
+
+# It fails after one server's crash, which a memory bucket survives.
+elect_resumes_with_memory_bucket = WrongAnswer(
+    (options_in_memory.value, elect_resumes_after_reading_own_name), hint="leads_without_lease"
+)

@@ -64,6 +64,19 @@ class ConfigClientSkipsValidation(ConfigClientPolling):
                 self.disk.update(release=release, revision=entry.revision, at=self.clock())
 
 
+@wrong_answer(hint="drops_valid_release")
+class ConfigClientFallsBackToDefault(ConfigClientPolling):
+    def handle_entry(self, entry):
+        self.disk.clear()
+        super().handle_entry(entry)
+
+
+@wrong_answer(hint="")
+class ConfigClientReturnsNoAge(ConfigClientPolling):
+    def age(self):
+        super().age()
+
+
 @wrong_answer(hint="release_not_persisted")
 class ConfigClientInMemory(ConfigClientPolling):
     def __init__(self, disk, clock):

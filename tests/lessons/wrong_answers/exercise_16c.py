@@ -79,6 +79,11 @@ async def rollout_without_rollback(*args):
     return await _run_stages(*args, rolls_back=False)
 
 
+@wrong_answer(hint="no_rollback")
+async def rollout_abandons_good_configuration(*args):
+    return await _run_stages(*args, is_healthy=lambda *_: asyncio.sleep(0), rolls_back=False)
+
+
 @wrong_answer(hint="trial_never_promoted")
 async def rollout_never_promotes(kv, publish, health, config, by):
     async def publish_without_promoting(kv, published, revision):

@@ -8,6 +8,7 @@ from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcourse.exercises.build2_log.machine import Machine, describe_difference
+from kvcourse.exercises.lesson01_put_get.bytes_view import MAX_BYTES
 
 LONG_BYTES = 70_000
 EDGE_RECORDS = (b"a", b"a\0", b"\0", bytes(16), b" a\n", b"\xff" * LONG_BYTES)
@@ -60,7 +61,7 @@ def _check_restarts(factory: Callable[..., Any], seed: int) -> None:
                 f"the {len(appended)} records that were appended, in order",
                 hint=_diagnose(records, appended),
                 trace=machine.lines,
-                diagram=machine.draw,
+                diagram=machine.draw if len(machine.read_file()) <= MAX_BYTES else None,
             )
 
 

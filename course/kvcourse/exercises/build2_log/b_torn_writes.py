@@ -151,7 +151,7 @@ def _check_zeroed_tail(factory: Callable[..., Any]) -> None:
     raise Rejected(
         observed,
         required,
-        hint="accepts_zeros_as_record",
+        hint="accepts_zeros_as_record" if b"" in machine.recovered else "",
         trace=machine.lines,
         diagram=machine.draw,
     )

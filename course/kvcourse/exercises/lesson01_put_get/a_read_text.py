@@ -15,6 +15,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.checks.answers import solution
+from kvcore.lab.checks.check_diagrams import defer_writes
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
@@ -30,6 +31,7 @@ TIMEOUT_SECONDS = 60.0
 class TextReadHarness(Struct):
     """A harness that runs the learner's `get_text` on a bucket and records each step."""
 
+    cluster: BaseCluster
     kv: KeyValue
     get_text: GetText
     steps: list[str] = []
@@ -70,13 +72,16 @@ class TextReadHarness(Struct):
             hint = "lists_all_keys" if isinstance(error, NoKeysError) else hint
             self.reject(key, f"raised {type(error).__name__}: {error} at {line}", required, hint)
         if not accept(result):
+            if hint == "value_not_decoded" and not isinstance(result, bytes | str):
+                hint = ""
             self.reject(key, f"returned {short_repr(result)}", required, hint)
 
     def reject(self, key: str, observed: str, required: str, hint: str) -> NoReturn:
         """End the check, with the recorded steps as its trace."""
         change = self.last_change.get(key)
         before = f"after {change}" if change else f"{key!r} was never put:"
-        raise Rejected(f"{before} it {observed}", required, hint=hint, trace=self.steps)
+        observed, diagram = f"{before} it {observed}", defer_writes(self.cluster, key)
+        raise Rejected(observed, required, hint=hint, trace=self.steps, diagram=diagram)
 
 
 @exercise(
@@ -112,7 +117,7 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
     js = (await cluster.connect()).jetstream()
     direct, history = rng.random() < 0.5, rng.choice((1, 3))
     kv = await js.create_key_value(bucket="config", direct=direct, history=history)
-    harness = TextReadHarness(kv, get_text)
+    harness = TextReadHarness(cluster, kv, get_text)
     await harness.expect_none(rng.choice(KEYS), "mishandles_missing_key")
 
     key, word = rng.choice(KEYS), rng.choice(WORDS)
@@ -138,7 +143,7 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
     await harness.expect_text(key, "on")
     if len(js._nc._subs) > subscription_count:
         harness.reject(key, "left a subscription open", "no leaked watcher", "leaks_watcher")
-    await _check_timeout(cluster, harness, rng.choice(KEYS))
+    await _check_timeout(harness, rng.choice(KEYS))
 
 
 def _is_readable(text: object) -> bool:
@@ -147,9 +152,9 @@ def _is_readable(text: object) -> bool:
     return is_marked and str(text).encode("utf-8", "replace").decode() == text
 
 
-async def _check_timeout(cluster: BaseCluster, harness: TextReadHarness, key: str) -> None:
+async def _check_timeout(harness: TextReadHarness, key: str) -> None:
     await harness.change("put", key, b"on")
-    await cluster.pause("n1")
+    await harness.cluster.pause("n1")
     harness.record(key, 'cluster.pause("n1")')
     harness.steps.append(f"await get_text(kv, {key!r})")
     try:

@@ -15,7 +15,7 @@ from nats.js.errors import KeyWrongLastSequenceError
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.check_diagrams import defer_interleaving
+from kvcore.lab.checks.check_diagrams import defer_interleaving, defer_writes
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
@@ -173,9 +173,11 @@ async def _check_retry_limit(cluster: BaseCluster, increment: Increment, seed: i
     if isinstance(error, KeyWrongLastSequenceError):
         if tries >= MIN_ATTEMPTS:
             return
-        observed = f"increment gave up after {tries} rejections"
         raise Rejected(
-            observed, f"it retries for at least {MIN_ATTEMPTS} rejections", hint="gives_up_early"
+            f"increment gave up after {tries} rejections",
+            f"it retries for at least {MIN_ATTEMPTS} rejections",
+            hint="gives_up_early",
+            diagram=defer_writes(cluster, "hits"),
         ) from error
     calls = [describe(exchange) for exchange in harness.recorder.exchanges]
     is_put = any(operation.request.startswith("puts") for operation in calls)
@@ -192,6 +194,7 @@ async def _check_retry_limit(cluster: BaseCluster, increment: Increment, seed: i
         else "retries_forever",
         trace=["the last requests; another client puts a new value before each update:"]
         + [f"  {operation.text}" for operation in calls[-12:]],
+        diagram=defer_writes(cluster, "hits"),
     ) from error
 
 
@@ -246,6 +249,7 @@ async def _check_after_timeout(
         "exactly one increment per call that returns, or TimeoutError",
         hint="retries_after_timeout" if end > expected else "claims_rival_write",
         trace=[describe(exchange).text for exchange in harness.recorder.exchanges],
+        diagram=defer_writes(harness.cluster, "hits"),
     )
 
 
@@ -268,6 +272,7 @@ async def _check_contention(cluster: BaseCluster, increment: Increment, seed: in
         f"{run.start + run.increments} at the end; each call returns the value it stored",
         hint="gives_up_early" if hint == "never_retries" else hint,
         trace=run.trace(),
+        diagram=defer_writes(cluster, "hits"),
     )
 
 

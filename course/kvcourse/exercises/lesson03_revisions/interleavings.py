@@ -79,8 +79,8 @@ class CounterRun(FrozenStruct):
 class CounterHarness:
     """Clients behind request gates, plus an ungated client that sets and reads the counter."""
 
-    def __init__(self, seed: int) -> None:
-        self.seed = seed
+    def __init__(self, cluster: BaseCluster, seed: int) -> None:
+        self.cluster, self.seed = cluster, seed
         self.handles: dict[str, KeyValue] = {}
         self.gates: dict[str, RequestGate] = {}
         self.clients: dict[str, Client] = {}
@@ -90,7 +90,7 @@ class CounterHarness:
     @classmethod
     async def open(cls, cluster: BaseCluster, names: str, seed: int) -> "CounterHarness":
         """Create the bucket and connect one gated client per letter of `names`."""
-        harness = cls(seed)
+        harness = cls(cluster, seed)
         js = (await cluster.connect()).jetstream()
         harness.admin_kv = await js.create_key_value(bucket=BUCKET)
         harness.clients = {name: await cluster.connect() for name in names}

@@ -37,8 +37,9 @@ AsOfResult: TypeAlias = bytes | str | None
 
 
 class TimedWrite(FrozenStruct):
-    """One write to a key: its timestamp, operation and value (None for a tombstone)."""
+    """One write to a key: its revision, timestamp, operation and value (None for a tombstone)."""
 
+    revision: int
     timestamp: datetime
     operation: str
     value: bytes | None
@@ -114,7 +115,7 @@ async def _populate_bucket(
         is_tombstone = kind in ("delete", "purge")
         created = (await kv.history(key))[-1].created
         assert isinstance(created, datetime)
-        writes[key].append(TimedWrite(created, kind, None if is_tombstone else value))
+        writes[key].append(TimedWrite(number, created, kind, None if is_tombstone else value))
         await _advance_clock(cluster, rng)
     now = await _advance_clock(cluster, rng)
     timelines = []
@@ -222,8 +223,9 @@ def _is_allowed(result: object, allowed: tuple[AsOfResult, ...]) -> bool:
 
 def _reject(result: object, timeline: KeyTimeline, timestamp: datetime, hint: str) -> NoReturn:
     when = f"{timestamp:%H:%M:%S}"
+    outcome = "raised NoKeysError" if result == "NoKeysError" else f"returned {short_repr(result)}"
     raise Rejected(
-        f"as_of(kv, {timeline.key!r}, {when}) returned {short_repr(result)}, history is {timeline.depth}",
+        f"as_of(kv, {timeline.key!r}, {when}) {outcome}, history is {timeline.depth}",
         f"{short_repr(timeline.allowed(timestamp)[0])}; the trace lists every write",
         hint=hint,
         trace=_format_trace(timeline, timestamp),
@@ -304,14 +306,14 @@ def _defer_history(timeline: KeyTimeline, timestamp: datetime) -> DeferredDiagra
     removed_count = len(timeline.writes) - timeline.retained_count
     entries = (
         build_strip_entry(
-            number, timeline.key, write.value, write.operation, is_removed=number <= removed_count
+            write.revision, timeline.key, write.value, write.operation, is_removed=i < removed_count
         )
-        for number, write in enumerate(timeline.writes, start=1)
+        for i, write in enumerate(timeline.writes)
     )
     earlier = sum(write.timestamp <= timestamp for write in timeline.writes)
     return defer_strip(
         entries,
-        f"The writes to {timeline.key!r} in order, {earlier} of them before {timestamp:%H:%M:%S}",
+        f"The writes to {timeline.key!r}, {earlier} of them at or before {timestamp:%H:%M:%S}",
     )
 
 

@@ -9,9 +9,11 @@ crash of the consumer's leader.
 import asyncio
 import inspect
 import json
+import re
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from random import Random
 from typing import Any
 
@@ -29,6 +31,7 @@ from kvcore.testing import ApplicationProcess, Scenario
 from kvcore.testing.run import run_scenario
 
 ACCOUNTS = ("ann", "bo")
+AMOUNTS = (7, 30)  # only two, so that equal payments are common
 ACK_WAIT_SECONDS = 2
 ROUNDS_COUNT = 6
 BURST_SIZES = (105, 125)  # more than a worker would keep in a list of recent IDs
@@ -63,8 +66,11 @@ _EXACT_BALANCES = "each balance is the sum of its account's payments"
     wrong={
         "credited_twice": "A payment was credited, but delivered again because its ack didn't arrive in time. What can the second worker read that tells it so, whenever the first one stopped? After a conflict or a timeout, do you check again? Can many other payments come in between?",
         "payment_lost": "A payment was acked but never credited. Can your worker stop between marking or acking it and crediting it? Does it ack after a failed write, or when its retries run out? Could it mistake a late redelivery, or an equal payment, for a duplicate?",
+        "done_key_too_late": "You record each payment in a separate key. One worker stopped before it wrote that key, so another worker found no record, and both credited the payment. Two writes are not atomic in either order. Which single write can store both the ID and the balance?",
+        "done_key_too_early": "You record each payment in a separate key before you credit it. A worker wrote that key but not the balance, so the redelivery looked like a duplicate. Swapping the two writes would credit the payment twice instead. Which single write can store both the ID and the balance?",
+        "one_sequence_number": "The account stores only one sequence number. But a redelivery can arrive after later payments, as order 3 did in experiment 1. The highest or latest number doesn't show whether that older payment was credited. What must the account store instead?",
         "lost_update": "One write to the account undid another. Two workers can read the same balance. Which method writes only if the key hasn't changed since?",
-        "never_acks": "The server still waits for acks. Does every path through your handler end with one, including the path for a duplicate?",
+        "never_acks": "The server still waits for acks. Does every path through your handler end with one, including the path for a duplicate? Does an error, such as KeyNotFoundError from a get, skip the ack every time?",
         "writes_fail": "Messages keep coming back, and none of your writes succeeds. Is an `except` hiding the error? Which revision does your update expect?",
         "stops_fetching": "Your workers fetch too rarely, or have stopped. What happens to a fetch without a timeout, or with a very long one, during a failover? Does your loop continue after an idle period? Does it sleep while messages are waiting?",
         "invalid_value": 'The value must remain JSON in bytes, with the field "balance". Did you store json.dumps(account).encode()?',
@@ -117,7 +123,7 @@ class Workers:
 
     def __init__(self, sim: Scenario, run_worker: Callable[..., Any]) -> None:
         self.url = ""
-        self.write_count = 0
+        self.writes: list[tuple[str, bytes]] = []  # the key and value of each stored write
         self.last_error = ""
         self.scripted_faults: list[tuple[str, str]] | None = None  # replace the random ones
         self.before_write: Callable[[str], Awaitable[None]] | None = None  # takes the key
@@ -188,7 +194,7 @@ class Workers:
             self.last_error = error.description or ""
             self._sim.log(f"can't write {write}: {self.last_error}")
             raise
-        self.write_count += 1
+        self.writes.append((key, value))
         self._sim.log(f"writes {write}")
         await self._inject(after, "although the write is stored")
         return ack
@@ -214,6 +220,7 @@ class Bank:
         self._workers = workers
         self._rng = Random(sim.seed)
         self._totals = dict.fromkeys(ACCOUNTS, 0)
+        self._sequences: set[str] = set()  # of the payments, as they appear in keys and values
         self._conflict_count = 0  # caused by the rival in this round
 
     async def open(self) -> None:
@@ -253,12 +260,10 @@ class Bank:
         """Send `size` payments, and require that each is acked and credited once."""
         self._sim.log(f"{_ROUND_MARK}; the balances so far: {self._totals}")
         for _ in range(size):
-            # With only two amounts, equal payments are common.
-            name, amount = self._rng.choice(accounts), self._rng.choice((7, 30))
+            name, amount = self._rng.choice(accounts), self._rng.choice(AMOUNTS)
             self._totals[name] += amount
-            await self._js.publish(
-                "payments", json.dumps({"account": name, "amount": amount}).encode()
-            )
+            payment = json.dumps({"account": name, "amount": amount}).encode()
+            self._sequences.add(str((await self._js.publish("payments", payment)).seq))
         await self._wait_for_acks(size)
         await asyncio.sleep(PAUSE_SECONDS + 0.5)  # a paused worker may still write
         for name in ACCOUNTS:
@@ -289,7 +294,7 @@ class Bank:
             if waited > max(RECOVERY_SECONDS, size * _SECONDS_PER_PAYMENT) or is_redelivering:
                 observed = f"after {waited:.0f} s, {count} of {size} payments are not acked"
                 hint = "never_acks" if is_redelivering or not info.num_pending else "stops_fetching"
-                if self._workers.last_error and not self._workers.write_count:
+                if self._workers.last_error and not self._workers.writes:
                     observed += f", and every write has failed: {self._workers.last_error}"
                     hint = "writes_fail"
                 raise Rejected(observed, "every payment is acked", hint=hint)
@@ -297,19 +302,36 @@ class Bank:
             info = await self._js.consumer_info("PAYMENTS", "billing")
 
     async def _audit_account(self, name: str) -> None:
-        balance, total = _parse_balance(name, (await self._kv.get(name)).value), self._totals[name]
-        if balance == total:
-            return
-        hint = "credited_twice" if balance > total else "payment_lost"
-        if balance < total and self._has_put(name):
-            hint = "lost_update"
-        observed = f"{name}'s payments total {total}, but the balance is {balance}"
-        raise Rejected(observed, _EXACT_BALANCES, hint=hint)
+        value, total = (await self._kv.get(name)).value, self._totals[name]
+        if (balance := _parse_balance(name, value)) != total:
+            observed = f"{name}'s payments total {total}, but the balance is {balance}"
+            hint = self._diagnose_balance(name, json.loads(value), is_low=balance < total)
+            raise Rejected(observed, _EXACT_BALANCES, hint=hint)
 
-    def _has_put(self, name: str) -> bool:
-        """Return whether a worker has written an account without compare-and-set."""
+    def _diagnose_balance(self, name: str, account: dict[str, Any], *, is_low: bool) -> str:
+        """Choose a hint from where the workers have stored the payments' IDs."""
+        if is_low and self._has_lost_update(name):
+            return "lost_update"
+        writes = self._workers.writes
+        other_writes = [f"{key} {value!r}" for key, value in writes if key not in ACCOUNTS]
+        other_numbers = set(re.findall(r"\d+", " ".join(other_writes)))
+        match [value for field, value in account.items() if field != "balance"]:
+            case [] if other_numbers & self._sequences and not is_low:
+                return "done_key_too_late"
+            case [] if other_numbers & self._sequences and writes[0][0] not in ACCOUNTS:
+                return "done_key_too_early"
+            case [number] if str(number) in self._sequences and not other_writes:
+                return "one_sequence_number"
+        return "payment_lost" if is_low else "credited_twice"
+
+    def _has_lost_update(self, name: str) -> bool:
+        """Return whether a worker's put was based on a balance that had already changed."""
         operations = self._sim.history("accounts").operations
-        return sum(op.kind == "put" and op.key == name for op in operations) > 1
+        has_put = sum(op.kind == "put" and op.key == name for op in operations) > 1
+        balances = [
+            _parse_balance(key, value) for key, value in self._workers.writes if key == name
+        ]
+        return has_put and any(new - old not in AMOUNTS for old, new in pairwise(balances))
 
 
 def _parse_balance(name: str, value: bytes | None) -> float:

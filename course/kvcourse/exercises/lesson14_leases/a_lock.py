@@ -17,7 +17,7 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.check_diagrams import defer_interleaving
+from kvcore.lab.checks.check_diagrams import defer_interleaving, defer_writes
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
@@ -49,15 +49,17 @@ WRONG_LAST_SEQUENCE = 10071
         "wrong_key": "acquire returned a token, but the key `lock` does not exist. Which key did you write?",
         "trusts_owner_name": "Two tasks, or a process and its replacement, can have the same name. Do both hold the lock now?",
         "releases_rival_lock": "You released a lock that another client held. How can release tell whether you still hold it?",
+        "misreports_release": "The lock stayed with its new owner, as it should, but release did not return False. What does it return when it can't release the lock?",
         "check_then_delete": "You held the lock when release began, but it expired and changed owner before your delete arrived. How can you compare and delete atomically?",
-        "ignores_expiry": "The lock had expired, and release still returned True. How can release find out?",
+        "ignores_expiry": "The lock had expired, so release must return False. How can release find out?",
         "acquire_blocks": "acquire must return a token or None without blocking. Where does yours wait?",
         "free_lock_not_acquired": "The lock was free, but acquire failed. What does the key hold after a release, and after it expires?",
+        "token_not_returned": "acquire wrote the key, but returned no token. Which number does a successful write return?",
         "release_keeps_lock": "release returned True, but the lock is still held. What did you delete?",
         "rejection_not_caught": "The server rejected a write, and your function let the exception propagate. Which exception does each call raise, and what should you return instead?",
         "mishandles_missing_key": "After the lock expires, `get` raises KeyNotFoundError. Who holds the lock then, and what should your function return?",
         "token_not_unique": "The same owner acquired the lock twice, then released it with the first, expired token. What distinguishes the two acquisitions?",
-        "denies_valid_release": "The caller still held the lock when it called release. What should release return?",
+        "denies_valid_release": "The caller still held the lock when it called release. What should release return, and is the token the revision of your write?",
         "returns_rival_token": "Your process paused between two requests of acquire, and the lock changed owner. Whose write did the later request see? Which reply already has your own revision?",
         "expires_during_acquire": "After a rejection, nats-py's `create` reads the key, and raises KeyNotFoundError if it has just expired. Did you acquire the lock in that case?",
     },
@@ -94,7 +96,8 @@ def _reject_uncaught_error(error: APIError, learner: tuple[Any, Any]) -> NoRetur
 class _LockScenario:
     """A driver that calls the learner's functions on one lock and records a trace."""
 
-    def __init__(self, learner: tuple[Any, Any], lock: str) -> None:
+    def __init__(self, cluster: BaseCluster, learner: tuple[Any, Any], lock: str) -> None:
+        self.cluster = cluster
         self.acquire_, self.release_ = learner
         self.lock = lock
         self.lines: list[str] = []
@@ -117,11 +120,23 @@ class _LockScenario:
 
     async def is_held(self, kv: KeyValue) -> bool:
         """Return whether the learner's `acquire` refuses the lock to a third client."""
-        return not _is_token(await call_answer(self.acquire_, kv, self.lock, "eve", seconds=60))
+        if is_held := not _is_token(await self.acquire(kv, "eve")):
+            self.lines.pop()  # the verdict needs this step only if it wrote the key
+        return is_held
+
+    async def expect_kept(
+        self, kv: KeyValue, owner: str, value: bytes | None, released: object, hint: str
+    ) -> None:
+        """Require that a former holder's release returned False, and left `owner` the lock."""
+        if released is not False and await _read_value(kv, self.lock) == value:
+            hint = "misreports_release"
+        if released is not False or not await self.is_held(kv):
+            self.reject(f"False, and {owner} keeps the lock", hint)
 
     def reject(self, required: str, hint: str) -> NoReturn:
         recent_steps = "; ".join(self.lines[-3:])
-        raise Rejected(recent_steps, required, hint=hint, trace=self.lines)
+        diagram = defer_writes(self.cluster, self.lock, TTL_SECONDS)
+        raise Rejected(recent_steps, required, hint=hint, trace=self.lines, diagram=diagram)
 
 
 def _is_token(token: object) -> bool:
@@ -136,7 +151,7 @@ async def _run_scenarios(cluster: BaseCluster, learner: tuple[Any, Any], seed: i
     kv = {holder: await js.create_key_value(bucket="locks", ttl=TTL_SECONDS)}
     kv[rival] = await nc[rival].jetstream().key_value("locks")
     words = ("door", "gate", "deploy", "backup", "late", "build", "sync", "mail", "index")
-    locks = (_LockScenario(learner, f"{word}-{rng.randrange(10, 99)}") for word in words)
+    locks = (_LockScenario(cluster, learner, f"{word}-{rng.randrange(10, 99)}") for word in words)
     for check_lock in (_check_acquire, _check_release, _check_expiry):
         await check_lock(next(locks), kv, holder, rival)
     for write in (1, 2):
@@ -153,13 +168,16 @@ async def _check_acquire(
 ) -> None:
     loop = asyncio.get_running_loop()
     token = await scenario.acquire(kv[holder], holder)
+    is_written = await _read_value(kv[holder], scenario.lock) is not None
     if not _is_token(token):
-        scenario.reject("a token: the lock is free", "free_lock_not_acquired")
-    if await _read_value(kv[holder], scenario.lock) is None:
+        hint = "token_not_returned" if is_written else "free_lock_not_acquired"
+        scenario.reject("a token: the lock is free", hint)
+    if not is_written:
         scenario.reject(f"a write to the key {scenario.lock!r}", "wrong_key")
     start = loop.time()
     early_token = await scenario.acquire(kv[rival], rival)
-    if loop.time() - start > MAX_ACQUIRE_SECONDS:
+    if (seconds := loop.time() - start) > MAX_ACQUIRE_SECONDS:
+        scenario.lines[-1] += f" after {seconds:.0f} s"
         scenario.reject("None, without blocking", "acquire_blocks")
     if _is_token(early_token):
         scenario.reject(f"None: {holder} holds the lock", "overwrites_owner")
@@ -181,10 +199,9 @@ async def _check_release(
             "a token: the lock was released",
             "release_keeps_lock" if is_locked else "free_lock_not_acquired",
         )
-    if await scenario.release(kv[holder], token, holder) is not False or not await scenario.is_held(
-        kv[rival]
-    ):
-        scenario.reject(f"False, and {rival} keeps the lock", "releases_rival_lock")
+    value = await _read_value(kv[rival], scenario.lock)
+    released = await scenario.release(kv[holder], token, holder)
+    await scenario.expect_kept(kv[rival], rival, value, released, "releases_rival_lock")
     if await scenario.release(kv[rival], rival_token, rival) is not True:
         scenario.reject("True: the caller still held the lock", "denies_valid_release")
 
@@ -211,9 +228,9 @@ async def _check_expiry(
     rival_token = await scenario.acquire(kv[rival], rival)
     if not _is_token(rival_token):
         scenario.reject("a token: the lock has expired", "free_lock_not_acquired")
+    value = await _read_value(kv[rival], scenario.lock)
     released = await scenario.release(kv[holder], new_token, holder)
-    if released is not False or not await scenario.is_held(kv[rival]):
-        scenario.reject(f"False, and {rival} keeps the lock", "releases_rival_lock")
+    await scenario.expect_kept(kv[rival], rival, value, released, "releases_rival_lock")
 
 
 async def _check_delayed_release(
@@ -239,6 +256,7 @@ async def _check_delayed_release(
         scenario.lines.append(f"{holder} begins to release")
         await scenario.wait(2 if write == 1 else TTL_SECONDS + 1)  # a write restarts the TTL
         rival_token = await scenario.acquire(kv[rival], rival)
+        value = await _read_value(kv[rival], scenario.lock)
     await asyncio.wait([call])
     await asyncio.sleep(0.1)  # the write arrives even if the client has stopped waiting
     scenario.lines += [describe(exchange).text for exchange in recorder.exchanges]
@@ -246,10 +264,10 @@ async def _check_delayed_release(
         scenario.reject("a token: the lock has expired", "free_lock_not_acquired")
     has_timed_out = isinstance(call.exception(), TimeoutError)
     released = "a timeout" if has_timed_out else call.result()
-    if (write == 1 and released is not False) or not await scenario.is_held(kv[rival]):
-        scenario.lines.append(f"release ended with {released}; {rival} had the lock")
-        scenario.reject(f"False, and {rival} keeps the lock", "check_then_delete")
-    return
+    scenario.lines.append(f"release ended with {released}; {rival} had the lock")
+    if write > 1:
+        released = False  # the first write may have released the lock, so any result is valid
+    await scenario.expect_kept(kv[rival], rival, value, released, "check_then_delete")
 
 
 async def _check_expiry_during_acquire(

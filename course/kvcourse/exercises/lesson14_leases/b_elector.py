@@ -61,7 +61,7 @@ REQUIREMENTS = {
         "stops_while_holding": "Every renewal succeeded, but the job stopped. A leader keeps its first token for as long as it holds the lease. What calls job.stop() between two renewals?",
         "renews_with_old_revision": "The leader's own write was rejected. A renewal is an update that expects the latest revision, and each one creates a new revision. Which revision does yours expect?",
         "ignores_rejection": "A renewal was rejected, so the lease is gone, but the job kept running. Where do you call job.stop()?",
-        "ignores_timeout": "No renewal was acknowledged, and the job outlived the lease. A lease runs from the last stored write, even if its ack was slow. By when must you stop, and can that ack, your sleep and a timeout together take longer?",
+        "ignores_timeout": "No renewal succeeded in time, and the job outlived the lease. Do you stop the job when a renewal times out? A lease runs from the last stored write, even if its ack was slow. Can that ack, your sleep and a timeout together take longer than the TTL?",
         "waits_for_delete_marker": "Your standby waits for a watcher to report the key's removal. By default, what does a watcher receive when a key expires (lesson 08)?",
         "stops_asking": "The lease has expired, but your standby no longer tries to acquire it, or tries too rarely. For how long does the answer 'taken' stay true?",
         "retries_lost_lease": "Your process keeps sending writes, but never becomes leader. After a lease is lost, which request can acquire a new one?",
@@ -142,14 +142,16 @@ def _reject_failure(failure: ScenarioFailure, learner: Any) -> NoReturn:
     injected = (
         f"{entry.source} {entry.text}" for entry in failure.timeline if entry.kind == "fault"
     )
-    if faults := failure.schedule or ", ".join(injected):
+    if faults := failure.schedule or "; ".join(injected):
         observed += f" (faults: {faults})"
+    diagram = partial(draw_leadership, failure.result, list(find_lease_events(failure.result)))
+    is_drawn = not isinstance(error, tests.ExitError | tests.RequestRateError)  # it shows neither
     raise Rejected(
         observed,
         REQUIREMENTS[type(error)],
         hint=diagnose(error, failure.result, learner[0]),
         trace=failure.format_run().splitlines(),
-        diagram=partial(draw_leadership, failure.result, list(find_lease_events(failure.result))),
+        diagram=diagram if is_drawn else None,
     ) from cause
 
 

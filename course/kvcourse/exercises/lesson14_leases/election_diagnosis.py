@@ -43,13 +43,12 @@ def diagnose(error: ElectionError, run: ScenarioResult, bucket_options: Mapping[
         if error.__cause__ is None:
             return "gives_up"
         return "dies_on_timeout" if isinstance(error.__cause__, TimeoutError) else "dies_on_error"
-    if any(
-        entry.source in run.simulation.hosts and entry.kind == "fault" for entry in run.timeline
-    ):
-        if isinstance(error, NoLeaderError) and bucket_options["replicas"] < 3:
+    faulty = {entry.source for entry in run.timeline if entry.kind == "fault"}
+    if isinstance(error, NoLeaderError):
+        if bucket_options["replicas"] < 3 and faulty.intersection(run.simulation.hosts):
             return "too_few_replicas"
-        if not isinstance(error, NoLeaderError) and bucket_options["storage"] == "memory":
-            return "memory_bucket"
+    elif bucket_options["storage"] == "memory" and faulty.issuperset(run.simulation.hosts):
+        return "memory_bucket"
     if isinstance(error, TokenError):
         return "token_not_monotonic"
     writes = sorted(_list_writes(run), key=lambda write: write.time)

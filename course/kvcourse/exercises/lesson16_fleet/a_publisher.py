@@ -321,7 +321,7 @@ def _draw_call(call: PublishResult, entries: list[KeyValue.Entry]) -> Picture:
         StripEntry(
             entry.revision,
             "KEY" if entry.key == KEY else entry.key,
-            labels.get(entry.revision, "other"),
+            labels.get(entry.revision, "other" if entry.key == KEY else "yours"),
         )
         for entry in entries
         if entry.revision and entry.revision >= call.expected_revision

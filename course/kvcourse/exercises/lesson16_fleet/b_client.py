@@ -93,10 +93,13 @@ class ClientScenario:
         actual = self.service.client.get()
         self.steps.append(f"{self.fleet.clock():6.1f} s    get() returns {_format_release(actual)}")
         if actual != self.expected:
+            if hint in ("accepts_invalid_release", "") and actual in (BUILT_IN, None):
+                hint = "drops_valid_release"
             raise Rejected(
                 f"get() returned {_format_release(actual)}",
                 _format_release(self.expected),
                 hint=hint,
+                diagram=partial(self.draw, self.fleet.clock() + 1),
             )
 
     def expect_age(self, hint: str, minimum: float, maximum: float) -> None:
@@ -104,10 +107,12 @@ class ClientScenario:
         age = self.service.client.age()
         self.steps.append(f"{self.fleet.clock():6.1f} s    age() returns {short_repr(age)}")
         if not isinstance(age, int | float) or not minimum <= age <= maximum:
+            # `hint` explains an age that is too low if there is a minimum, or else too high.
+            is_explained = isinstance(age, int | float) and (age < minimum) == (minimum > 0)
             raise Rejected(
                 f"age() returned {short_repr(round(age, 2) if isinstance(age, float) else age)}",
                 f"{minimum:g} to {maximum:g} s, the time since a server last confirmed this release",
-                hint=hint,
+                hint=hint if is_explained else "",
             )
 
 
@@ -166,7 +171,7 @@ async def _partition_zone(scenario: ClientScenario) -> None:
     scenario.step("zone c and its server are partitioned for 8 s")
     await scenario.fleet.partition_zone(NAME[0])
     await scenario.run_for(PARTITION_SECONDS)
-    scenario.expect_release("no_built_in_default")
+    scenario.expect_release("")
     scenario.expect_age(
         "age_reset_without_reply", PARTITION_SECONDS - 0.5, PARTITION_SECONDS + UPDATE_SECONDS
     )
@@ -235,6 +240,7 @@ PHASES = (_start_during_outage, _publish_releases, _partition_zone, _serve_stale
     ),
     wrong={
         "no_built_in_default": "No server is reachable, and the service has no release. Which default ships with the program?",
+        "drops_valid_release": "The service had a valid release, and gave it up. Which release should it run while the bucket is unreachable or holds an invalid value?",
         "release_not_persisted": "The service lost its release in a restart. Where could it find the release without a server?",
         "misses_release": "The servers are up, but the service has not picked up the latest release. What is follow waiting for?",
         "follow_exits": "follow exited, so this service will never receive another release. What ended it? A value put by hand can be empty, or not even UTF-8.",
@@ -265,7 +271,6 @@ async def _check_seed(cluster: BaseCluster, learner: Any, seed: int) -> None:
     except Rejected as rejection:
         rejection.observed = f"{next(reversed(scenario.step_starts))}: {rejection.observed}"
         rejection.trace = tuple(scenario.steps)
-        rejection.diagram = partial(scenario.draw, fleet.clock() + 1)
         raise
     finally:
         await scenario.service.stop()

@@ -110,7 +110,7 @@ SCENARIOS = (
         "treats_silence_as_healthy": "Zone c was silent. What did you know of its services when the next stage began?",
         "ignores_earlier_stage": "A service that had passed its stage became unhealthy during the next one. Which services do you watch in each stage?",
         "rolls_back_late": "A service had already reported that it was unhealthy. What was your rollout still waiting for?",
-        "no_rollback": "The configuration is bad, but the bucket still tells some services to run it. What must you publish?",
+        "no_rollback": "Your rollout has given up, but the bucket still tells some services to run the new configuration. What must you publish?",
         "trial_never_promoted": "Every service runs the new configuration, but it is still `next`. What will they run when another rollout starts?",
         "erases_history": "Entries are missing from the history. A client that has seen revision 5 ignores older ones. How does it learn of the rollback?",
         "ignores_concurrent_rollout": "Your rollout interleaved with another one. How can you detect that before you start, and at each stage?",
@@ -166,7 +166,9 @@ async def _check_seed(
     )
     hint = hint or ("advances_too_early" if _advanced_too_early(log) else "")
     required = " and ".join(map(repr, scenario.outcomes)) + ", and one stable version in the end"
-    if unhealthy > scenario.unhealthy:
+    if not is_history_intact:
+        required = "every release stays in the key's history, without a delete or a purge"
+    elif unhealthy > scenario.unhealthy:
         required = f"at most {scenario.unhealthy} unhealthy at once"
     elif hint == "advances_too_early":
         required = f"each stage lasts until its services are no longer new, {BAKE_SECONDS:g} s"
@@ -183,7 +185,7 @@ async def _check_seed(
         required,
         hint=hint,
         trace=[f"{scenario.description}. {outcomes}", *await fleet.format_timeline()],
-        diagram=await fleet.prepare_picture(scenario.description),
+        diagram=await fleet.prepare_picture(scenario.description) if is_history_intact else None,
     )
 
 
@@ -256,7 +258,7 @@ def _diagnose(
     ]
     last = releases[-1]
     if last["next"] or last["stable"] != (promoted[0] if promoted else scenario.rival or V1):
-        return "trial_never_promoted" if DONE in outcomes else "no_rollback"
+        return "trial_never_promoted" if DONE in results else "no_rollback"
     return "" if len(outcomes) > 1 or results == outcomes else "wrong_return_value"
 
 

@@ -84,7 +84,7 @@ def check(components: Any, seeds: Collection[int]) -> Verdict:
         f'check("{failure.id}", {failure.names[0]}) passes',
         hint="component_fails",
         trace=failure.verdict.trace,
-        diagram=day.draw,
+        diagram=failure.verdict.diagram,
         score=score,
     )
     if (case := failure.verdict.case) is None:
@@ -100,8 +100,9 @@ def _mark_day(seed: int) -> AbstractContextManager[None]:
 def _check_day(day: GameDayResult, score: tuple[int, int] | None = None) -> None:
     if day.problem is not None:
         hint, observed, required = day.problem
+        diagram = None if hint == "no_built_in_default" else day.draw  # it omits the startup
         raise Rejected(
-            observed, required, hint=hint, trace=day.trace, diagram=day.draw, score=score
+            observed, required, hint=hint, trace=day.trace, diagram=diagram, score=score
         ) from day.client_error
 
 
