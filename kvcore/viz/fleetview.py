@@ -23,6 +23,7 @@ from kvcore.viz.text_width import width
 _LEFT, _NAME_WIDTH, _RIGHT, _TOP, _ROW = 16, 34, 16, 70, 16
 _BASELINES = (44, 58)  # of the event labels
 _TICKS_COUNT = 8
+_CRASHED = "watcher crashed"
 _VERSION_STYLES = ("boxed", "leader", "client", "candidate")  # in the order in which they appear
 
 
@@ -57,13 +58,15 @@ def fleet_view(
     title: str,
     events: Mapping[float, str] | None = None,
     faults: Mapping[str, tuple[float, float]] | None = None,
+    crashes: Mapping[str, float] | None = None,
     alt: str = "",
 ) -> Picture:
     """Draw the version and health of each service over time.
 
-    `events` maps times to labels. `faults` maps labels to (start, end). Times are in seconds.
+    `events` maps times to labels. `faults` maps labels to (start, end). `crashes` maps services to
+    the time when their watcher crashed. Times are in seconds.
     """
-    event_labels, fault_spans = dict(events or {}), dict(faults or {})
+    event_labels, fault_spans, crashes = dict(events or {}), dict(faults or {}), crashes or {}
     scale = (WIDTH - _LEFT - _NAME_WIDTH - _RIGHT) / (until or 1)
     versions = _assign_version_styles(runs)
     canvas = Canvas()
@@ -77,15 +80,18 @@ def fleet_view(
             _draw_run(
                 canvas, (_to_x(run.since, scale), _to_x(end, scale)), y, run, versions, rules=rules
             )
+        if name in crashes:
+            _draw_crash(canvas, (_to_x(crashes[name], scale), _to_x(until, scale)), y)
     _draw_events(canvas, event_labels, scale, bottom)
     bottom = _draw_faults(canvas, fault_spans, scale, bottom)
     _draw_axis(canvas, until, scale, bottom)
-    _draw_legend(canvas, runs, versions, bottom + 40)
+    _draw_legend(canvas, runs, versions, bottom + 40, has_crashes=bool(crashes))
     description = alt or _build_alt_text(title, runs, until)
+    description += f" Crashed watchers: {len(crashes)}." if crashes else ""
     return Picture(
         canvas.render(bottom + 50, title, description),
         description,
-        _build_table(runs, event_labels, fault_spans),
+        _build_table(runs, event_labels, fault_spans, crashes),
     )
 
 
@@ -145,6 +151,13 @@ def _draw_run(
         canvas.text(left + 4, y + 11, label, "small bold" + ("" if style == "boxed" else " ground"))
 
 
+def _draw_crash(canvas: Canvas, span: tuple[float, float], y: float) -> None:
+    """Strike through the rest of a row, whose service keeps its version but gets no updates."""
+    left, right = span
+    canvas.line(left, y + 7, right, y + 7, "ink-edge dashed")
+    canvas.text(left, y + 11, "✗", "bold", text_anchor="middle")
+
+
 def _draw_events(canvas: Canvas, events: Mapping[float, str], scale: float, bottom: float) -> None:
     labels = Labels(canvas, _LEFT + _NAME_WIDTH, WIDTH - _RIGHT)
     for seconds, label in events.items():
@@ -174,7 +187,9 @@ def _draw_axis(canvas: Canvas, until: float, scale: float, bottom: float) -> Non
         canvas.text(_to_x(number * step, scale), bottom + 14, text, "small follower")
 
 
-def _draw_legend(canvas: Canvas, runs: Runs, versions: Mapping[str, str], y: float) -> None:
+def _draw_legend(
+    canvas: Canvas, runs: Runs, versions: Mapping[str, str], y: float, *, has_crashes: bool
+) -> None:
     states = dict.fromkeys(run.state for history in runs.values() for run in history)
     x = float(_LEFT + _NAME_WIDTH)
     for version in versions:
@@ -186,6 +201,9 @@ def _draw_legend(canvas: Canvas, runs: Runs, versions: Mapping[str, str], y: flo
             _draw_run(canvas, (x, x + 26), y - 10, run, versions)
             canvas.text(x + 32, y, state, "small")
             x += 44 + width(state, "small")
+    if has_crashes:
+        _draw_crash(canvas, (x + 4, x + 26), y - 10)
+        canvas.text(x + 32, y, _CRASHED, "small")
     canvas.text(WIDTH - _RIGHT, y, "one row per service", "small follower", text_anchor="end")
 
 
@@ -219,12 +237,17 @@ def _build_alt_text(title: str, runs: Runs, until: float) -> str:
 
 
 def _build_table(
-    runs: Runs, events: Mapping[float, str], faults: Mapping[str, tuple[float, float]]
+    runs: Runs,
+    events: Mapping[float, str],
+    faults: Mapping[str, tuple[float, float]],
+    crashes: Mapping[str, float],
 ) -> Table:
     """Build the table. Services with identical histories share a row."""
     services_by_history: dict[tuple[str, ...], list[str]] = {}
     for name, history in runs.items():
-        steps = (f"{run.since:.1f} s {_describe_run(run)}" for run in history)
+        changes = [(run.since, _describe_run(run)) for run in history]
+        changes += [(crashes[name], _CRASHED)] if name in crashes else []
+        steps = (f"{at:.1f} s {text}" for at, text in sorted(changes, key=lambda each: each[0]))
         services_by_history.setdefault(tuple(steps), []).append(name)
     event_rows = [(f"{seconds:.1f} s", label) for seconds, label in events.items()]
     event_rows += [

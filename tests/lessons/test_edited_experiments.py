@@ -4,15 +4,16 @@ import nbformat
 import pytest
 
 from kvcore.lessons import find_lesson
+from tests.support.lesson_files import tags
 from tests.support.notebook import run, text
 
 pytestmark = pytest.mark.slow
 
 
 def run_edited(lesson, cell_ids, old, new, probe):
-    """Run the setup cell and some others with an edit, and return the output of `probe`."""
+    """Run the setup cells and some others with an edit, and return the output of `probe`."""
     notebook = nbformat.read(find_lesson(lesson), as_version=4)
-    cells = [cell for cell in notebook.cells if cell.id in ("setup", *cell_ids)]
+    cells = [cell for cell in notebook.cells if cell.id in cell_ids or "setup" in tags(cell)]
     assert any(old in cell.source for cell in cells)
     for cell in cells:
         cell.source = cell.source.replace(old, new).replace("show_plot(", "str(")
@@ -30,9 +31,31 @@ def test_only_compactions_that_ran_are_marked():
     assert run_edited("08", cells, "(30, 60)", "(10, 20, 99)", probe) == "[10, 20] [10, 20]"
 
 
+def test_time_axis_shows_the_minutes_that_passed():
+    cells, probe = ("sessions", "stream-size"), "sizes.index[:3].tolist()"
+    assert run_edited("08", cells, "sleep(60)", "sleep(420)", probe) == "[0, 7, 14]"
+
+
 def test_gray_periods_are_the_measured_reboots():
     probe = "{round(bar.get_width()) for bar in ax.patches if bar.get_alpha() == 0.15}"
     cells = ("compare-orders", "order-plot")
     assert (
         run_edited("15", cells, "await asyncio.sleep(2)", "await asyncio.sleep(3)", probe) == "{3}"
     )
+
+
+@pytest.mark.parametrize(
+    ("lesson", "cells", "line"),
+    [
+        ("13", ("service", "random-kills"), "await asyncio.sleep(1)"),
+        ("14", ("scenario", "pause"), "accepted.append(token)"),
+    ],
+)
+def test_print_in_a_simulated_process_is_shown(lesson, cells, line):
+    first_line = run_edited(lesson, cells, line, f'print("write accepted"); {line}', "")
+    assert first_line.endswith("app1    write accepted")
+
+
+def test_old_leader_that_gets_the_lease_again_is_no_takeover():
+    probe = "describe_takeover(simulate_once(pause_leader, bool, 3))"
+    assert run_edited("14", ("scenario",), "sleep(0.5)", "sleep(4)", probe) == "No takeover"

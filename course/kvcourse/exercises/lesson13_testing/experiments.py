@@ -12,6 +12,7 @@ from kvcore.lab.panels import render_prose, render_python, show_panel
 from kvcore.limits import MILLISECOND_NS
 from kvcore.sim.faults.nemesis import Fault
 from kvcore.sim.faults.operations import History
+from kvcore.testing import ScenarioResult
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.verify.linearizability import LinearizabilityReport, check_linearizability
 from kvcourse.exercises.lesson13_testing.builds import CHANGES, assign_changes
@@ -53,6 +54,13 @@ def show_run(run: FaultRunResult) -> None:
         print_message(fill(text, _LINE_WIDTH, initial_indent="  ", subsequent_indent="      "))
     if not first:
         print_message("  no violation")
+
+
+def show_prints(run: ScenarioResult) -> None:
+    """Print the output of a run's simulated processes, which otherwise only its timeline has."""
+    for entry in run.timeline:
+        if entry.kind == "log":
+            print_message(f"seed {run.seed} {entry}")
 
 
 def show_changes() -> None:

@@ -2,10 +2,11 @@
 
 from collections.abc import Awaitable, Callable
 
+from kvcore.lab.checks.feedback import print_message
 from kvcore.testing import ScenarioOptions, ScenarioResult
 from kvcore.testing.run import run_scenario
-from kvcourse.exercises.lesson14_leases.job import Job
-from kvcourse.exercises.lesson14_leases.leadership_diagram import draw_leadership
+from kvcourse.exercises.lesson14_leases.job import RECORDED, STARTED, STOPPED, Job
+from kvcourse.exercises.lesson14_leases.leadership_diagram import draw_leadership, find_writes
 
 __all__ = ["Job", "draw_leadership", "simulate_once"]
 
@@ -15,6 +16,16 @@ def simulate_once(
 ) -> ScenarioResult:
     """Run `scenario(sim, *args)` on a new simulated cluster, and raise its error if it fails."""
     run = run_scenario(lambda sim: scenario(sim, *args), seed, ScenarioOptions(servers=servers))
+    _show_prints(run)
     if run.error:
         raise run.error
     return run
+
+
+def _show_prints(run: ScenarioResult) -> None:
+    """Print the output of the simulated processes, except for the lines that become the diagram."""
+    drawn = set(map(id, find_writes(run)))  # by identity, because a print can equal a write
+    for entry in run.timeline:
+        is_drawn = id(entry) in drawn or entry.text.startswith((STARTED, STOPPED, RECORDED))
+        if entry.kind == "log" and not is_drawn:
+            print_message(str(entry))

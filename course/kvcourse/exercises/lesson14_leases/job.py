@@ -6,7 +6,7 @@ from typing import Any
 
 from kvcore.testing import ApplicationProcess, Scenario
 
-STARTED, STOPPED = "starts the job with token ", "stops the job"
+STARTED, STOPPED, RECORDED = "starts the job with token ", "stops the job", "the job records: "
 _POLL_SECONDS = 0.05
 
 
@@ -49,6 +49,12 @@ class Job:
         tenure = self._running.pop(self._get_caller(), None)
         if tenure and tenure.is_alive:
             self._sim.log(STOPPED)
+
+    def record_write(self, *, is_accepted: bool | None) -> None:
+        """Record a write of the calling process, for the diagram."""
+        if is_accepted is None:
+            raise TypeError("The write returned None. Return True if it was accepted, else False.")
+        self._sim.log(f"{RECORDED}write {'accepted' if is_accepted else 'rejected'}")
 
     @property
     def running(self) -> list[Tenure]:

@@ -4,13 +4,16 @@ import math
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 
+from msgspec.structs import replace
+
+from kvcore.sim.tracing.fault_text import STATUS_TEXTS
 from kvcore.structs import FrozenStruct
 from kvcore.testing import ScenarioResult
 from kvcore.testing.timeline import TimelineEntry
 from kvcore.viz.figure import Picture, Table
 from kvcore.viz.svg import WIDTH, Canvas, Labels
 from kvcore.viz.text_width import width as text_width
-from kvcourse.exercises.lesson14_leases.job import STARTED, STOPPED
+from kvcourse.exercises.lesson14_leases.job import RECORDED, STARTED, STOPPED
 
 RENEWED, EXPIRED = "lease acquired or renewed", "lease expired"
 _ENDS_JOB = (STOPPED, "killed", "crashed", "exited", "received SIGTERM")
@@ -20,6 +23,12 @@ _FAULT_ENDS = {
     "killed": ("restarted",),
     "crashed": ("restarted",),
     "received SIGTERM": ("restarted",),
+}
+_SERVER_EVENTS = {  # a server's timeline text, and the word for the same event of a process
+    STATUS_TEXTS["crash"][0]: "crashed",
+    STATUS_TEXTS["start"][0]: "restarted",
+    STATUS_TEXTS["pause"][0]: "paused",
+    STATUS_TEXTS["resume"][0]: "resumed",
 }
 _WRITE_MARKS = {"write accepted": ("●", "client"), "write rejected": ("✗", "lost")}
 _TITLE = "Who believed that it was the leader?"
@@ -53,6 +62,16 @@ def find_overlaps(run: ScenarioResult) -> list[Span]:
     ]
 
 
+def find_writes(run: ScenarioResult) -> list[TimelineEntry]:
+    """Return the writes that the job recorded. Notebooks of release 0.3.0 print them instead."""
+    recorded = [
+        replace(entry, text=entry.text.removeprefix(RECORDED))
+        for entry in run.timeline
+        if entry.text.startswith(RECORDED)
+    ]
+    return recorded or [entry for entry in run.timeline if entry.text in _WRITE_MARKS]
+
+
 def _find_gaps(tenures: Sequence[Span]) -> Iterator[Span]:
     for index, tenure in enumerate(tenures[1:], 1):
         vacated = max(earlier.end for earlier in tenures[:index])
@@ -68,13 +87,17 @@ def _is_stale(write: TimelineEntry, tenures: Sequence[Span]) -> bool:
 
 def _find_faults(run: ScenarioResult) -> Iterator[Span]:
     for index, entry in enumerate(run.timeline):
-        if entry.kind == "fault" and entry.text in _FAULT_ENDS:
-            yield _close_span(run, index, _FAULT_ENDS[entry.text], entry.text)
+        if entry.kind == "fault" and (event := _name_event(entry)) in _FAULT_ENDS:
+            yield _close_span(run, index, _FAULT_ENDS[event], event)
+
+
+def _name_event(entry: TimelineEntry) -> str:
+    return _SERVER_EVENTS.get(entry.text, entry.text)
 
 
 def _close_span(run: ScenarioResult, index: int, endings: Sequence[str], label: str) -> Span:
     first, *later = run.timeline[index:]
-    ends = (entry.time for entry in later if entry.source == first.source and entry.text in endings)
+    ends = (e.time for e in later if e.source == first.source and _name_event(e) in endings)
     # A run stops at its first violation, and an overlap needs a width to be visible.
     return Span(first.source, first.time, next(ends, run.seconds + 0.1), label)
 
@@ -82,10 +105,12 @@ def _close_span(run: ScenarioResult, index: int, endings: Sequence[str], label: 
 def describe_takeover(run: ScenarioResult) -> str:
     """Return whether a process took over, and what became of the old leader's first stale write."""
     tenures = find_tenures(run)
-    if len(tenures) < 2:
+    others = (tenure.process for tenure in tenures if tenure.process != tenures[0].process)
+    if (successor := next(others, None)) is None:
         return "No takeover"
-    successor = tenures[1].process
-    writes = [entry for entry in run.timeline if entry.text in _WRITE_MARKS]
+    writes = find_writes(run)
+    if not writes:
+        return f"{successor} takes over. No write was recorded"
     stale = next((write for write in writes if _is_stale(write, tenures)), None)
     if stale is None:
         return f"{successor} takes over, and there is no stale write"
@@ -103,7 +128,7 @@ def draw_leadership(
     tenures, overlaps = find_tenures(run), find_overlaps(run)
     faults = list(_find_faults(run))
     processes = sorted({entry.source for entry in starts} | {fault.process for fault in faults})
-    writes = [entry for entry in run.timeline if entry.text in _WRITE_MARKS]
+    writes = find_writes(run)
     stale = [write for write in writes if _is_stale(write, tenures)]
     gaps = list(_find_gaps(tenures))
     chart = _LaneChart(processes, starts[0].time, run.seconds + 0.1)

@@ -29,7 +29,7 @@ from nats.js.kv import KeyValue
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.viz.figure import Picture
-from kvcore.viz.fleetview import Run, begin_at, fleet_view
+from kvcore.viz.fleetview import Run, Runs, begin_at, fleet_view
 from kvcourse.exercises.lesson06_partitions.scenarios import entries_of
 
 Config: TypeAlias = Mapping[str, Any]
@@ -104,6 +104,7 @@ class Service:
         self.client: Any = None
         self.task: asyncio.Future[None] | None = None
         self.connection: Client | None = None
+        self.crashed_at: float | None = None  # when an error ended the current `follow`
         self.since = 0.0  # when it began to run its version
         self.failing_version = ""  # makes it unhealthy, whatever its configuration
 
@@ -123,8 +124,14 @@ class Service:
         following = self.client.follow(self.connect)
         if not inspect.isawaitable(following):
             raise TypeError(f"{type(self.client).__name__}.follow() must be an `async def`")
-        self.task = asyncio.ensure_future(following)
-        self.task.add_done_callback(self.fleet.record_client_error)
+        self.task, self.crashed_at = asyncio.ensure_future(following), None
+        self.task.add_done_callback(self._record_crash)
+
+    def _record_crash(self, task: "asyncio.Future[None]") -> None:
+        """Record an error that ends `follow`. The service keeps running its last release."""
+        if not task.cancelled() and (error := task.exception()):
+            self.crashed_at = self.fleet.clock()
+            self.fleet.client_error = self.fleet.client_error or error
 
     async def stop(self) -> None:
         """Cancel `follow` and close the connection."""
@@ -299,21 +306,28 @@ class Fleet:
         created = cast("datetime", entry.created)  # nats-py's annotation says int
         return (created - self._began).total_seconds()
 
-    async def picture(self, title: str) -> Picture:
-        """Draw each service's version and health since the fleet started."""
-        return (await self.prepare_picture(title))()
+    async def picture(self, title: str, *, detailed: bool = False) -> Picture:
+        """Draw each service's version and health. `detailed` marks crashes and promotions."""
+        return (await self.prepare_picture(title))(detailed=detailed)
 
     async def prepare_picture(
         self, title: str, *, since: float = START_SECONDS
-    ) -> Callable[[], Picture]:
+    ) -> Callable[..., Picture]:
         """Capture the data for `picture`, and return a function that draws it later."""
         runs = begin_at({name: service.runs for name, service in self.services.items()}, since)
         events = {at - since: text for at, text in await self.list_releases() if at >= since}
         faults = {
             description: (a - since, b - since) for description, (a, b) in self.faults.items()
         }
+        crashes = {
+            name: max(0.0, service.crashed_at - since)
+            for name, service in self.services.items()
+            if service.crashed_at is not None
+        }
         until = self.clock() - since
-        return partial(fleet_view, runs, until=until, title=title, events=events, faults=faults)
+        return partial(
+            _draw_fleet, runs, events, until=until, title=title, faults=faults, crashes=crashes
+        )
 
     def list_changes(self) -> list[dict[str, float | str]]:
         """Return one record per change of a service's version or state.
@@ -361,10 +375,15 @@ class Fleet:
                 service.tick(self.clock())
             await asyncio.sleep(TICK_SECONDS)
 
-    def record_client_error(self, task: "asyncio.Future[None]") -> None:
-        """Keep the first error that ends a `follow`. Its service keeps running its last release."""
-        error = None if task.cancelled() else task.exception()
-        self.client_error = self.client_error or error
+
+def _draw_fleet(
+    runs: Runs, events: dict[float, str], *, detailed: bool = True, **options: Any
+) -> Picture:
+    """Draw a fleet. Notebooks of release 0.3.0 don't ask for crashed watchers and promotions."""
+    if not detailed:
+        events = {at: text.replace(" promoted", " for all") for at, text in events.items()}
+        del options["crashes"]
+    return fleet_view(runs, events=events, **options)
 
 
 def _describe_release(entry: KeyValue.Entry, before: KeyValue.Entry | None) -> str:
@@ -376,8 +395,10 @@ def _describe_release(entry: KeyValue.Entry, before: KeyValue.Entry | None) -> s
     if release["next"]:
         return f"v{release['next']['version']} for {release['share']}%"
     version, last = release["stable"]["version"], before and _parse_release(before)
-    is_rollback = last and last["next"] and last["stable"]["version"] == version
-    return f"back to v{version}" if is_rollback else f"v{version} for all"
+    if last and last["next"] and last["stable"]["version"] == version:
+        return f"back to v{version}"
+    is_promotion = last and last["next"] == release["stable"]
+    return f"v{version} promoted" if is_promotion else f"v{version} for all"
 
 
 def _parse_release(entry: KeyValue.Entry) -> Release | None:
