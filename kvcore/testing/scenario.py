@@ -218,6 +218,7 @@ class Scenario:
         self.faults += scheduled
         shifted = [replace(fault, at=fault.at - start) for fault in scheduled]
         nemesis = Nemesis(self.simulation, "", shifted, processes=self.processes, end=seconds)
+        nemesis.on_inject = lambda _name, _server: self._monitor.timeline.note_fault()
         await asyncio.gather(nemesis.run(), asyncio.sleep(seconds))
 
     def history(self, bucket: str, stale_gets: bool = False) -> History:

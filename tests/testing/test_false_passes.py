@@ -152,6 +152,16 @@ def test_broken_application_is_reported_before_the_tests_assertion(main, seconds
     assert "in fail_now" in report
 
 
+@pytest.mark.parametrize("main", [fail_later, lose_background_task])
+def test_slow_disk_in_the_setup_does_not_excuse_a_broken_application(main):
+    async def test(sim):
+        await sim.cluster.slow_disk("n1", 0.002)
+        sim.spawn(main)
+        await asyncio.sleep(5)
+
+    assert "ValueError: bug" in repr(find_failure(test, 1, ONE_SERVER))
+
+
 @pytest.mark.parametrize("crashes", [3, 100])
 def test_report_has_the_traceback_of_a_crash_loop_that_follows_a_fault(crashes):
     async def main(sim):

@@ -41,7 +41,7 @@ _TEMPLATES = {  # filled in with the record's fields
 _ENDS = {  # the field that is zero or empty once the fault has ended, and the text for that case
     "slow-links": ("ms", "no longer has slow links"),
     "slow-disk": ("ms", "no longer has a slow disk"),
-    "disk-resized": ("capacity", "has free disk space again"),
+    "disk-resized": ("is_limited", "has free disk space again"),
     "clock-set": ("ahead", "has its clock set {step}, to the right time"),
     "clock-drift": ("ppm", "has a clock that runs at the right speed again"),
     "mount-disk": ("disk", "is given its own disk"),
@@ -120,7 +120,10 @@ def _format_fields(record: Trace) -> Mapping[str, object]:
             return {"step": f"{'back' if seconds < 0 else 'forward'} by {abs(seconds):,.3f} s"}
         case "clock-drift":
             percent = read_int(fields, "ppm") / 10_000
-            return {"drift": f"{abs(percent):.2g}% {'slow' if percent < 0 else 'fast'}"}
+            amount = float(f"{abs(percent):.2g}")
+            return {"drift": f"{amount:g}% {'slow' if percent < 0 else 'fast'}"}
+        case "disk-resized":
+            return {"is_limited": fields["capacity"] is not None}
         case "swap":
             return {"rules": str(fields["rules"]).replace(" ", ", ")}
         case _:
