@@ -307,11 +307,11 @@ class BaseCluster(ABC):
         rows = [row for row in self._operations.rows if row.start >= start]
         return build_frame(OperationRow, rows)
 
-    def find_writes(self, bucket: str) -> dict[int, OperationRow]:
+    def acked_writes(self, bucket: str) -> dict[int, OperationRow]:
         """Return the acked writes among a bucket's `operations`, by revision, without pandas.
 
         Example:
-            >>> [row.key for row in cluster.find_writes("flags").values()]
+            >>> [row.key for row in cluster.acked_writes("flags").values()]
         """
         rows = (row for row in self._operations.rows if row.bucket == bucket and row.op != "get")
         return {row.revision: row for row in rows if row.revision}

@@ -67,6 +67,8 @@ def test_names_the_only_rule_that_removes_a_message(settings, action, reason):
     [
         ({}, "", "history limit", ["history limit", "", "", ""]),
         ({"ttl": 1}, "", "history limit", ["", "expired", "expired", "expired"]),
+        ({"ttl": 3600}, "", "history 2", ["history 2", "", "", ""]),
+        ({"history": 5, "ttl": 3600}, "purge_stream", "overwritten", ["", "", "", ""]),
         ({"history": 5}, "purge_stream", "history limit", ["", "", "", ""]),
         ({"history": 5}, "purge_stream", "purged", ["purged", "purged", "purged", ""]),
         ({"history": 5}, "create with a TTL", "purged", ["", "", "", "", ""]),
@@ -100,6 +102,20 @@ def test_usage_shows_message_sizes_that_add_up_to_the_total(storage, sizes):
     picture = run_isolated(draw, seed=1)
     assert f"{sum(sizes)} of 200 bytes used" in picture.alt
     assert all(f">{size} bytes<" in picture.svg for size in sizes)
+
+
+def test_writes_to_a_deleted_bucket_explain_no_removal():
+    async def draw(cluster):
+        js = (await cluster.connect()).jetstream()
+        await (await js.create_key_value(bucket="b")).put("other", b"1")
+        await (await js.key_value("b")).put("a", b"1")
+        await js.delete_key_value("b")
+        await (await js.create_key_value(bucket="b")).put("a", b"1")
+        before = await stream(cluster, "b")
+        await js.purge_stream("KV_b")
+        return await stream(cluster, "b", previous=before)
+
+    assert [entry.reason for entry in run_isolated(draw, seed=1)] == [""]
 
 
 def test_limit_marker_is_drawn_as_a_tombstone():

@@ -1,5 +1,6 @@
 """Draw a bucket's stream. It is read through the JetStream API, so this works on every backend."""
 
+import math
 from base64 import b64decode
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -23,6 +24,13 @@ from kvcore.node.node import Node
 from kvcore.sim.hosts.views import find_leader
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, log_strip
+
+_SYNONYMS = {  # the captions that notebooks of earlier releases pass
+    "purge": "purged",
+    "discard old": "evicted",
+    "acked": "by retention",
+    "by the ack": "by retention",
+}
 
 
 class StreamPicture(Picture):
@@ -68,15 +76,17 @@ async def stream(
         >>> await stream(cluster, "flags")
     """
     require_cluster(cluster, "stream")
-    known, writes = {entry.revision: entry for entry in previous}, cluster.find_writes(bucket)
+    known = {entry.revision: entry for entry in previous}
     query = partial(_fetch_all, bucket, consumer, sizes=sizes, usage=usage)
     entries, stream_info, info = await ask_leader(cluster, bucket, query)
     stored = [entry for entry in entries if entry.state != "removed"]
+    writes = _find_writes(cluster, bucket, stream_info)
+    infer_reason = partial(_infer_reason, stored, writes, stream_info.config, now=cluster.time())
     deliveries = _classify_deliveries(cluster, bucket, info, stored) if info else {}
     for position, entry in enumerate(entries):
         if entry.state == "removed":
             gone = known.get(entry.revision, entry)
-            cause = gone.reason or _infer_reason(gone, stored, writes, stream_info.config, reason)
+            cause = gone.reason or infer_reason(gone, reason)
             entries[position] = replace(gone, state="removed", reason=cause, delivery="")
         else:
             entries[position] = replace(entry, delivery=deliveries.get(entry.revision, ""))
@@ -105,12 +115,21 @@ def _get_position(info: ConsumerInfo) -> dict[str, int]:
     return {"ack floor": info.ack_floor.stream_seq, "delivered": info.delivered.stream_seq}
 
 
+def _find_writes(cluster: BaseCluster, bucket: str, info: StreamInfo) -> dict[int, OperationRow]:
+    """Return the recorded writes, without those to a deleted bucket of the same name."""
+    age = (cluster.now() - info.created).total_seconds() if info.created else math.inf
+    writes, created = cluster.acked_writes(bucket), cluster.time() - age
+    return {revision: row for revision, row in writes.items() if row.start >= created}
+
+
 def _infer_reason(
-    gone: StripEntry,
     stored: Sequence[StripEntry],
     writes: Mapping[int, OperationRow],
     config: StreamConfig,
+    gone: StripEntry,
     expected: str,
+    *,
+    now: float,
 ) -> str:
     """Name the cause of a message's removal, or return "" unless exactly one is possible."""
     write = writes.get(gone.revision)
@@ -123,19 +142,22 @@ def _infer_reason(
     successors = [op for revision, op in operations.items() if revision > gone.revision]
     was_oldest = all(entry.revision > gone.revision for entry in stored)
     is_limited = max(config.max_bytes or 0, config.max_msgs or 0) > 0
-    may_have_own_ttl = write is not None and write.op in ("create", "update", "purge")
+    age = now - write.start if write else math.inf
+    # Such a write can have its own TTL, of at least one second.
+    may_have_own_ttl = write is not None and write.op in ("create", "update", "purge") and age >= 1
+    synonyms = _SYNONYMS | {f"history {config.max_msgs_per_subject}": "history limit"}
+    expected_cause = synonyms.get(expected, expected)
     causes = {
-        "purged": expected == "purged" or "purge" in successors,  # purge_stream leaves no trace
+        "purged": "purge" in successors or expected_cause == "purged",  # as by purge_stream
         "history limit": 0 < config.max_msgs_per_subject <= len(successors),
         "evicted": was_oldest and is_limited and config.discard == "old",
-        "expired": was_oldest and config.max_age,
+        "expired": was_oldest and 0 < (config.max_age or 0) <= age,
         "by retention": config.retention != "limits",
     }
-    causes.setdefault(expected, bool(expected))
     possible = [cause for cause, fits in causes.items() if fits]
     if len(possible) != 1 or (may_have_own_ttl and possible != ["expired"]):
         return ""
-    return possible[0]
+    return expected if possible == [expected_cause] else possible[0]
 
 
 async def _fetch_consumer(js: JetStreamContext, bucket: str, consumer: str) -> ConsumerInfo:
