@@ -22,6 +22,8 @@ class StaleNote(anywidget.AnyWidget):  # type: ignore[misc]
 
 def add_stale_note(interactive: Any) -> None:
     """Insert the note between the inputs of an `ipywidgets.interactive` and its picture."""
+    if any(isinstance(child, StaleNote) for child in interactive.children):
+        return  # it is shown a second time
     inputs = [each for each in interactive.kwargs_widgets if each in interactive.children]
     note = StaleNote(drawn={each.model_id: {} for each in inputs})
 
@@ -32,7 +34,7 @@ def add_stale_note(interactive: Any) -> None:
 
     # These callbacks run after the one that redraws, which was registered first.
     for each in inputs:
-        each.observe(record_positions, "value")
+        each.observe(record_positions, ["index", "value"])
     if interactive.manual:
         note.button = interactive.manual_button.description
         interactive.manual_button.on_click(record_positions)
