@@ -98,7 +98,9 @@ def test_released_notebooks_printed_writes_are_drawn_and_other_prints_are_shown(
 
     rows = draw_leadership(simulate_once(scenario)).table.rows
     assert [row[-1] for row in rows] == ["write accepted", "write rejected"]
-    assert capsys.readouterr().out.split()[1:] == ["app1", "saved"]
+    shown, note = capsys.readouterr().out.splitlines()
+    assert shown.split()[1:] == ["app1", "saved"]
+    assert note.startswith('Only the lines "write accepted"')
 
 
 async def spin(_kv, _name, _job):

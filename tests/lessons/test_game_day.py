@@ -30,7 +30,8 @@ def test_rejects_every_wrong_component_even_if_the_days_pass(component, exercise
         result = grade("16d", (components,), timeout_factor=TIMEOUT_FACTOR)
         assert result.hint_id == "16d.component_fails", name
         assert result.verdict.score == (2, 7)
-        assert result.verdict.diagram is not passing_day.draw
+        own = d_game_day.grade(exercise_id, (answer.value,)).verdict
+        assert result.verdict.diagram is own.diagram
 
 
 @pytest.mark.slow

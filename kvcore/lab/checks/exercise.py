@@ -68,6 +68,7 @@ DEFAULT_HINTS = {
     "loop": "A loop never ends. What must change in each iteration, and does it?",
     "answer": "The receiver cannot process your last message. Is each field what you intended?",
     "endless": "Every message triggers another one. When should a server stop replying?",
+    "appends_duplicates": "A message can arrive twice. Which entries does the log already have?",
     "wrong_message": "Which lines handle or build this message? Entry i is log[i - 1].",
     "violates_interface": "Your class violated the interface. See the `observed` line for details.",
     "unexplained": "Many mistakes can cause this. In the replay, which event goes wrong first?",

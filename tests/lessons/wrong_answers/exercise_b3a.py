@@ -62,6 +62,14 @@ class ReplicationAppendsEverything(_Base):
         self.send(message.sender, AppendReply(self.me, self.term, is_success=True, index=last))
 
 
+@wrong_answer(hint="appends_duplicates")
+class ReplicationAcksItsDuplicates(_Base):
+    def on_append(self, message):
+        self.log += message.entries
+        reply = AppendReply(self.me, self.term, is_success=True, index=len(self.log))
+        self.send(message.sender, reply)
+
+
 @wrong_answer(hint="sends_no_reply")
 class ReplicationNeverReplies(_Base):
     def on_append(self, message):

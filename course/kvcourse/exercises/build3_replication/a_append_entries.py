@@ -32,7 +32,6 @@ from kvcourse.exercises.build3_replication.run_schedule import (
         "ignores_append_reply": "The follower reported its progress. What must on_append_reply update so that the next message continues from there?",
         "wrong_previous_index": "`previous_index` is the index just before the first entry that you send. Remember that log[0] is entry 1.",
         "skips_entries": "The follower lacks more than one entry. From which index do you send?",
-        "appends_duplicates": "Messages can be duplicated, and a leader resends unacknowledged entries. Which of these does the follower already have?",
         "sends_no_reply": "The leader is waiting for an AppendReply. Where do you send it?",
         "wrong_reply_index": "Reply with the last index at which your log matches the leader's, not with the number of entries.",
     },

@@ -32,7 +32,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
     wrong={
         "never_commits": "The client waits for this entry. Does on_append_reply record the reply's index in `match`, and compute `commit` from the match indexes?",
         "commits_on_append": "The entry is committed, but only the leader has it. What happens if the leader's disk is destroyed?",
-        "commits_on_minority": "Only a minority has this entry. Does the leader count itself twice?",
+        "commits_on_minority": "Only a minority has this entry. Does the leader count the servers that have it, each only once, before it commits?",
         "waits_for_all_replicas": "More than half of the servers had this entry, counting the leader. If another server is down, must a client wait until it is repaired?",
         "treats_half_as_majority": "Two of four is not a majority: the other two could commit something else.",
         "follower_never_commits": "The leader has committed an entry, and a follower has it, too. How does the follower learn that it is committed?",

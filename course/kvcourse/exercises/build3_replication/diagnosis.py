@@ -7,12 +7,13 @@ from traceback import walk_tb
 from kvcore.custom_code import CustomCodeError
 from kvcore.lab.checks.check_diagrams import defer_states
 from kvcore.lab.checks.feedback import Rejected
-from kvcore.raft.custom import AppendEntries, AppendReply, CustomRaft, RequestVote
+from kvcore.raft.custom import AppendEntries, AppendReply, CustomRaft, Entry, RequestVote
 from kvcore.raft.messages import Message
 from kvcore.verify import invariants
 from kvcore.verify.harness_server import ServerStep
 from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import LivelockError, NotElectedError, RaftHarness
+from kvcourse.exercises.build3_replication.failure_picture import defer_failure
 from kvcourse.exercises.build3_replication.parts import FixedLeader
 
 PEER_CLASSES = ("SmallRaft", "Reference")
@@ -29,9 +30,9 @@ _ERROR_HINTS = {  # by substring of the error
     "deadline()": "timer_not_reset",
     "both lead": "elects_two_leaders",
 }
-# The hints of failures that an earlier wrong message can cause. That message explains them better.
-SYMPTOMS = {
-    *("accepts_log_gap", "appends_duplicates", "commits_before_log_check", "fails_to_backtrack"),
+# The hints of failures that an earlier mistake can cause. That mistake explains them better.
+SYMPTOM_HINTS = {
+    *("accepts_log_gap", "commits_before_log_check", "fails_to_backtrack"),
     *("commits_unverified_entries", "follower_never_commits", "never_commits", "never_resends"),
     *("never_counts_votes", "never_replicates", "rejects_equal_log", "replicas_never_converge"),
     *("commits_on_minority", "answer", "endless", "unexplained", "violates_interface"),
@@ -97,6 +98,23 @@ def _choose_low_index_hint(steps: Iterable[ServerStep]) -> str:
     replies = [step.received for step in steps if isinstance(step.received, AppendReply)]
     was_rejected = not all(reply.is_success for reply in replies)
     return "backtracks_too_far" if was_rejected else "sends_first_entry"
+
+
+def find_duplicate_entries(group: RaftHarness) -> Rejected | None:
+    """Return a rejection for a `self.log` that has an entry twice. The stored log hides that."""
+    for name in group.names:
+        log = getattr(group.consensus(name), "log", None)
+        entries = [each for each in log if isinstance(each, Entry)] if isinstance(log, list) else []
+        if len(set(entries)) < len(entries):
+            observed = f"{name}'s log has the entries {[entry.index for entry in entries]}"
+            return Rejected(
+                observed,
+                "each entry once",
+                hint="appends_duplicates",
+                trace=group.trace,
+                diagram=defer_failure(group),
+            )
+    return None
 
 
 def find_wrong_message(group: RaftHarness, hints: Collection[str]) -> Rejected | None:

@@ -7,21 +7,24 @@ from msgspec.structs import replace
 
 from kvcore.lab.checks.check_diagrams import DeferredDiagram
 from kvcore.lab.diagrams.raft_logs import convert_entry, read_harness
-from kvcore.raft.custom import Entry
+from kvcore.raft.custom import Entry, RequestVote
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
 from kvcore.viz.serverlogs import ServerLog, server_logs
 from kvcourse.exercises.build3_replication.parts import RaftMemberBase
 
 
-def defer_failure(group: RaftHarness, *, is_commit_lowered: bool = False) -> DeferredDiagram | None:
+def defer_failure(
+    group: RaftHarness, stopped: str = "", *, is_commit_lowered: bool = False
+) -> DeferredDiagram | None:
     """Return a diagram of the learner's own attributes, which may differ from the stored state.
 
     It omits the servers that the schedule speaks for, whose state doesn't match their messages.
+    `stopped` names the server that an error has stopped, if any.
     """
     if not all(_is_drawable(group.consensus(name)) for name in group.names):
         return None
-    return partial(_draw_failure, group, is_commit_lowered)
+    return partial(_draw_failure, group, stopped, is_commit_lowered)
 
 
 def _is_drawable(own: object) -> bool:
@@ -32,8 +35,10 @@ def _is_drawable(own: object) -> bool:
     return is_log and isinstance(term, int) and isinstance(commit, int)
 
 
-def _draw_failure(group: RaftHarness, is_commit_lowered: bool) -> Picture:
+def _draw_failure(group: RaftHarness, stopped: str, is_commit_lowered: bool) -> Picture:
     rows, title = [], "The stored logs when the check failed"
+    sent = (message for step in group.steps for _, message in step.sent)
+    campaigns = {(each.sender, each.term) for each in sent if isinstance(each, RequestVote)}
     for row in read_harness(group):
         own = group.consensus(row.name)
         if row.name in group.scripted_senders:
@@ -41,10 +46,16 @@ def _draw_failure(group: RaftHarness, is_commit_lowered: bool) -> Picture:
         if isinstance(own, RaftMemberBase):
             # `commit` starts at 0, although entry 1 is committed from the start.
             commit = own.commit if is_commit_lowered else max(own.commit, row.commit)
-            rows.append(_show_own_log(replace(row, term=own.term, commit=commit), own.log))
+            vote = row.vote or (f"voted for {own.voted_for}" if own.voted_for else "")
+            # The harness recognizes a candidate by its own vote, which the learner may have omitted.
+            is_campaigning = not own.leader and (row.name, own.term) in campaigns
+            role = "candidate" if is_campaigning else row.role
+            own_row = replace(row, term=own.term, commit=commit, vote=vote, role=role)
+            rows.append(_show_own_log(own_row, own.log))
             title = "The servers when the check failed"
         else:
             rows.append(row)
+    rows = [replace(row, status="stopped") if row.name == stopped else row for row in rows]
     if scripted := ", ".join(sorted(group.scripted_senders)):
         title += f" (scripted, so not shown: {scripted})"
     return server_logs(rows, title=title, is_whole_group=not scripted)

@@ -14,9 +14,10 @@ from kvcore.verify.invariants import InvariantViolated
 from kvcore.verify.raft_harness import LivelockError, NoMessageError, NotElectedError, RaftHarness
 from kvcore.verify.random_walk import WalkFailure, random_walk
 from kvcourse.exercises.build3_replication.diagnosis import (
-    SYMPTOMS,
+    SYMPTOM_HINTS,
     describe_invariant,
     explain_error,
+    find_duplicate_entries,
     find_stopped_server,
     find_wrong_message,
 )
@@ -175,10 +176,13 @@ def _run_schedule(
         rejection = error if isinstance(error, Rejected) else explain_error(error, group, hints)
         if group is None:
             raise rejection from None
+        stopped = server.state.server if server and isinstance(error, CustomCodeError) else ""
         is_lowered = rejection.hint == "commit_index_decreases"
         rejection.trace = _format_trace(group)
-        rejection.diagram = defer_failure(group, is_commit_lowered=is_lowered)
-        if rejection.hint in SYMPTOMS and (cause := find_wrong_message(group, hints)):
+        rejection.diagram = defer_failure(group, stopped, is_commit_lowered=is_lowered)
+        if rejection.hint in SYMPTOM_HINTS and (
+            cause := find_duplicate_entries(group) or find_wrong_message(group, hints)
+        ):
             # Amend the rejection instead of replacing it, because it carries the case to replay.
             rejection.observed, rejection.required = cause.observed, cause.required
             rejection.hint, rejection.diagram = cause.hint, cause.diagram

@@ -98,7 +98,7 @@ def _wait_for_leader(group: RaftHarness, loss: float = 0.0) -> None:
         seconds = (group.now - begin) / SECOND_NS
         tries = _count_timeouts(group) - before
         if tries > MAX_TIMEOUTS:
-            observed = f"no leader after {tries} elections in {seconds:.1f} s"
+            observed = f"no leader after {tries} election timeouts in {seconds:.1f} s"
             expect(
                 condition=False,
                 observed=observed,

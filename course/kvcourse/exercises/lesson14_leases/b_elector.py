@@ -22,7 +22,7 @@ from kvcore.testing.run import ScenarioTest, run_scenario
 from kvcourse.exercises.lesson14_leases import election_tests as tests
 from kvcourse.exercises.lesson14_leases.election_diagnosis import diagnose, find_lease_events
 from kvcourse.exercises.lesson14_leases.job import Tenure
-from kvcourse.exercises.lesson14_leases.leadership_diagram import draw_leadership
+from kvcourse.exercises.lesson14_leases.leadership_diagram import EXPIRED, draw_leadership
 
 ElectionTest: TypeAlias = Callable[[tests.Election, Tenure], Awaitable[None]]
 
@@ -144,12 +144,15 @@ def _reject_failure(failure: ScenarioFailure, learner: Any) -> NoReturn:
     )
     if faults := failure.schedule or "; ".join(injected):
         observed += f" (faults: {faults})"
-    diagram = partial(draw_leadership, failure.result, list(find_lease_events(failure.result)))
+    hint, events = diagnose(error, failure.result, learner[0]), find_lease_events(failure.result)
+    # A memory bucket loses the lease at a restart, before it can expire.
+    shown = [event for event in events if hint != "memory_bucket" or event.text != EXPIRED]
+    diagram = partial(draw_leadership, failure.result, shown)
     is_drawn = not isinstance(error, tests.ExitError | tests.RequestRateError)  # it shows neither
     raise Rejected(
         observed,
         REQUIREMENTS[type(error)],
-        hint=diagnose(error, failure.result, learner[0]),
+        hint=hint,
         trace=failure.format_run().splitlines(),
         diagram=diagram if is_drawn else None,
     ) from cause

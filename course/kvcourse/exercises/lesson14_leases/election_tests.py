@@ -232,7 +232,9 @@ async def partition_leader(election: Election, first: Tenure) -> None:
     await lease
     name = first.process.name
     if first in election.job.running:
-        raise NoLeaseError(f"{name} was partitioned, and ran the job after its lease expired", name)
+        delay = f"; its last ack took {_SLOW_ACK_SECONDS:g} s" * has_renewal
+        observed = f"{name} was partitioned, and ran the job after its lease expired{delay}"
+        raise NoLeaseError(observed, name)
     second = await election.expect_leader(f"{name}'s lease expired")
     first.process.heal()  # its delayed requests arrive now
     await election.expect_stable(second, TTL_SECONDS)

@@ -25,7 +25,9 @@ def simulate_once(
 def _show_prints(run: ScenarioResult) -> None:
     """Print the output of the simulated processes, except for the lines that become the diagram."""
     drawn = set(map(id, find_writes(run)))  # by identity, because a print can equal a write
-    for entry in run.timeline:
-        is_drawn = id(entry) in drawn or entry.text.startswith((STARTED, STOPPED, RECORDED))
-        if entry.kind == "log" and not is_drawn:
-            print_message(str(entry))
+    logged = [entry for entry in run.timeline if entry.kind == "log" and id(entry) not in drawn]
+    prints = [entry for entry in logged if not entry.text.startswith((STARTED, STOPPED, RECORDED))]
+    for entry in prints:
+        print_message(str(entry))
+    if prints and not any(entry.text.startswith(RECORDED) for entry in logged):
+        print_message('Only the lines "write accepted" and "write rejected" are drawn as writes.')

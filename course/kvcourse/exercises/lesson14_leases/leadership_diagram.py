@@ -109,11 +109,9 @@ def describe_takeover(run: ScenarioResult) -> str:
     if (successor := next(others, None)) is None:
         return "No takeover"
     writes = find_writes(run)
-    if not writes:
-        return f"{successor} takes over. No write was recorded"
     stale = next((write for write in writes if _is_stale(write, tenures)), None)
     if stale is None:
-        return f"{successor} takes over, and there is no stale write"
+        return f"{successor} takes over, and no stale write was recorded"
     is_first = all(write.source != successor for write in writes[: writes.index(stale)])
     order = "before" if is_first else "after"
     outcome = stale.text.removeprefix("write ")
@@ -130,7 +128,9 @@ def draw_leadership(
     processes = sorted({entry.source for entry in starts} | {fault.process for fault in faults})
     writes = find_writes(run)
     stale = [write for write in writes if _is_stale(write, tenures)]
-    gaps = list(_find_gaps(tenures))
+    # A failed run can end without a leader. An empty tenure at its end closes that gap.
+    last = [Span("", run.seconds, run.seconds, "")] if run.error else []
+    gaps = list(_find_gaps([*tenures, *last]))
     chart = _LaneChart(processes, starts[0].time, run.seconds + 0.1)
     for overlap in overlaps:
         chart.draw_band(overlap, "term6")
