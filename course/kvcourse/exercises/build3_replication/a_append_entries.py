@@ -30,7 +30,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
         "sends_no_entries": "The leader has a new entry and its heartbeat was due, but it sent no entries to this follower. Which method should send them?",
         "swaps_message_fields": "Is each value in its place? AppendEntries(me, term, previous_index, previous_term, entries, commit)",
         "ignores_append_reply": "The follower reported its progress. What must on_append_reply update so that the next message continues from there?",
-        "wrong_previous_index": "`previous_index` is the index just before the first entry that you send. Remember that log[0] is entry 1.",
+        "wrong_previous_index": "The first entry to send is next[follower], and `previous_index` is the index before it. Which of the two is off? Remember that log[0] is entry 1.",
         "skips_entries": "The follower lacks more than one entry. From which index do you send?",
         "sends_no_reply": "The leader is waiting for an AppendReply. Where do you send it?",
         "wrong_reply_index": "Reply with the last index at which your log matches the leader's, not with the number of entries.",
@@ -60,7 +60,7 @@ def _check_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarnes
         expect(
             msg.previous_index == first - 1,
             f"the entries begin with {first}, and previous_index is {msg.previous_index}",
-            f"previous_index is {first - 1}",
+            "the entries begin directly after previous_index",
             "wrong_previous_index",
         )
     group.replicate("a")

@@ -46,7 +46,7 @@ def _draw_failure(group: RaftHarness, stopped: str, is_commit_lowered: bool) -> 
         if isinstance(own, RaftMemberBase):
             # `commit` starts at 0, although entry 1 is committed from the start.
             commit = own.commit if is_commit_lowered else max(own.commit, row.commit)
-            vote = row.vote or (f"voted for {own.voted_for}" if own.voted_for else "")
+            vote = row.vote or (f"voted_for: {own.voted_for}" if own.voted_for else "")
             # The harness recognizes a candidate by its own vote, which the learner may have omitted.
             is_campaigning = not own.leader and (row.name, own.term) in campaigns
             role = "candidate" if is_campaigning else row.role

@@ -40,7 +40,7 @@ STABLE_SECONDS = 5.0
     ),
     wrong={
         "identical_timeouts": "The vote keeps splitting: all servers campaign together, vote for themselves, and wait equally long. What could make one of them go first?",
-        "timeout_too_short": "A follower campaigned against a healthy leader. How does your timeout compare with the heartbeat interval?",
+        "timeout_too_short": "A follower campaigned against a healthy leader. An election timeout must span several heartbeats. How often does the leader send one, and how long does a follower wait?",
         "timeout_too_long": "Failover takes many seconds. How long is your election timeout?",
         "timer_not_reset": "After on_timeout, the deadline is too soon. Does a candidate call self.reset_timer(now)? Is your timeout in nanoseconds? 300 ms is 300_000_000.",
         "elects_two_leaders": "Two servers lead in one term. Go back to the checks of steps 1 and 2, with `seeds=20`.",
