@@ -7,7 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 from nats.aio.client import Client
-from nats.js.api import ConsumerInfo, StreamConfig, StreamInfo
+from nats.js.api import ConsumerInfo, StreamInfo
 from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
@@ -80,19 +80,17 @@ async def stream(
     query = partial(_fetch_all, bucket, consumer, sizes=sizes, usage=usage)
     entries, stream_info, info = await ask_leader(cluster, bucket, query)
     stored = [entry for entry in entries if entry.state != "removed"]
-    writes = _find_writes(cluster, bucket, stream_info)
-    infer_reason = partial(_infer_reason, stored, writes, stream_info.config, now=cluster.time())
+    writes, now = _find_writes(cluster, bucket, stream_info), cluster.time()
     deliveries = _classify_deliveries(cluster, bucket, info, stored) if info else {}
     for position, entry in enumerate(entries):
         if entry.state == "removed":
             gone = known.get(entry.revision, entry)
-            cause = gone.reason or infer_reason(gone, reason)
+            cause = gone.reason or _infer_reason(gone, stored, writes, stream_info, reason, now=now)
             entries[position] = replace(gone, state="removed", reason=cause, delivery="")
         else:
             entries[position] = replace(entry, delivery=deliveries.get(entry.revision, ""))
     lines = {**(marks or {}), **(_get_position(info) if info else {})}
-    total = _describe_usage(stream_info) if usage else ""
-    strip = log_strip(entries, marks=lines, title=(title or f"Stream KV_{bucket}") + total)
+    strip = log_strip(entries, marks=lines, title=_format_title(title, stream_info, usage=usage))
     return StreamPicture(strip.svg, strip.alt, strip.table, tuple(entries))
 
 
@@ -106,9 +104,10 @@ async def _fetch_all(
     return entries, info, await _fetch_consumer(js, bucket, consumer) if consumer else None
 
 
-def _describe_usage(info: StreamInfo) -> str:
+def _format_title(title: str, info: StreamInfo, *, usage: bool) -> str:
+    title = title or f"Stream {info.config.name}"
     limit = f" of {info.config.max_bytes}" if (info.config.max_bytes or 0) > 0 else ""
-    return f", {info.state.bytes}{limit} bytes used"
+    return f"{title}, {info.state.bytes}{limit} bytes used" if usage else title
 
 
 def _get_position(info: ConsumerInfo) -> dict[str, int]:
@@ -123,16 +122,16 @@ def _find_writes(cluster: BaseCluster, bucket: str, info: StreamInfo) -> dict[in
 
 
 def _infer_reason(
+    gone: StripEntry,
     stored: Sequence[StripEntry],
     writes: Mapping[int, OperationRow],
-    config: StreamConfig,
-    gone: StripEntry,
+    info: StreamInfo,
     expected: str,
     *,
     now: float,
 ) -> str:
     """Name the cause of a message's removal, or return "" unless exactly one is possible."""
-    write = writes.get(gone.revision)
+    config, write = info.config, writes.get(gone.revision)
     key = gone.key or (write.key if write and expected else "")
     if not key:
         return ""
