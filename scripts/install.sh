@@ -11,6 +11,7 @@ profile=$1 python=$2 venv=${3%/} constraints=$4 allow_outdated=${5:-}
 
 oldest=11 newest=15 # the minor versions of Python 3 that pyproject.toml lists
 supported="Python 3.$oldest to 3.$newest"
+pinned_uv=uv==0.13.15 # goes into the environment if the user has no uv
 backup=$venv.kvcore-backup # the previous environment, while its replacement is being installed
 
 # An editable install points at one checkout, so the checkout's path is part of the fingerprint.
@@ -19,7 +20,9 @@ fingerprint=$(printf %s "$inputs" | cksum)
 
 warn() { printf '%s\n' "$@" >&2; }
 fail() { warn "$@" && exit 1; }
-has_uv() { command -v uv >/dev/null 2>&1; }
+has_uv() { uv=$(command -v uv) && ! [ "$uv" -ef "$venv/bin/uv" ]; } # the user's own
+run_pip() { PIP_DISABLE_PIP_VERSION_CHECK=1 "$venv/bin/python" -m pip "$@"; }
+ensure_pip() { run_pip --version >/dev/null 2>&1 || "$venv/bin/python" -m ensurepip >/dev/null; }
 read_stamp() { cat "$venv/.kvcore-$1" 2>/dev/null || true; }
 locate_venv() { (cd "$venv" >/dev/null && pwd -P); }
 can_create_venv() { has_uv || "$1" -c 'import ensurepip' 2>/dev/null; }
@@ -76,21 +79,43 @@ diagnose_venv() {
   fi
 }
 
+# uv installs several times faster than pip. Neither compiles bytecode here; see the Makefile.
 install_packages() {
+  echo "Setting up $venv."
+  [ ! -d "$venv/conda-meta" ] || echo "Keeping the versions that conda installed."
   if has_uv; then
-    echo "Setting up $venv with uv."
-    set -- uv pip install -q --compile-bytecode --python "$venv/bin/python"
+    install_with_uv uv
+  elif ! ensure_pip; then
+    return 1
+  elif [ -d "$venv/conda-meta" ]; then
+    install_with_pip "this is a conda environment"
+  elif has_pip_mirror; then
+    install_with_pip "pip has an index or proxy setting, which uv would ignore"
+  elif run_pip install -q --no-compile --only-binary :all: --retries 0 $pinned_uv >/dev/null 2>&1; then
+    install_with_uv "$venv/bin/uv"
   else
-    echo "Setting up $venv with pip. The first time, this can take a few minutes."
-    "$venv/bin/python" -m pip --version >/dev/null 2>&1 || "$venv/bin/python" -m ensurepip >/dev/null || return
-    set -- "$venv/bin/python" -m pip install -q --disable-pip-version-check --upgrade-strategy eager
+    install_with_pip "uv is unavailable"
   fi
-  if [ -d "$venv/conda-meta" ]; then
-    echo "Keeping the versions that conda installed."
-  elif [ -n "$constraints" ]; then
-    set -- "$@" --constraint "$constraints"
-  else
-    set -- "$@" --upgrade
+}
+
+has_pip_mirror() {
+  case $(run_pip config list 2>/dev/null) in *index-url=* | *no-index=* | *proxy=*) ;; *) return 1 ;; esac
+}
+
+# pip can succeed where uv fails, for example with a company's certificate.
+install_with_uv() {
+  uv_output=$(install_profile "$1" pip install -q --python "$venv/bin/python" 2>&1) ||
+    install_with_pip "uv failed" || { warn "uv had failed with:" "$uv_output" && return 1; }
+}
+
+install_with_pip() {
+  echo "Using pip, because $1. This can take a few minutes."
+  ensure_pip && install_profile run_pip install -q --no-compile --upgrade-strategy eager
+}
+
+install_profile() {
+  if [ ! -d "$venv/conda-meta" ]; then
+    if [ -n "$constraints" ]; then set -- "$@" --constraint "$constraints"; else set -- "$@" --upgrade; fi
   fi
   case $profile in
     course) "$@" -e ".[course]" ;;
@@ -121,7 +146,6 @@ restore_backup() {
 create_venv() {
   mkdir -p "$venv"
   trap 'find "$venv/" -mindepth 1 -delete; restore_backup' EXIT
-  trap 'exit 130' HUP INT TERM
   locate_venv >"$venv/.kvcore-location"
   echo $$ >"$venv/.kvcore-pid"
   base=$(choose_python)
@@ -151,6 +175,7 @@ fall_back() {
   exit 0
 }
 
+trap 'exit 130' HUP INT TERM # Ctrl-C runs the cleanup, and never starts a fallback
 [ -z "$python" ] || check_requested_python
 if [ -n "$(read_stamp pid)" ]; then
   ! kill -0 "$(read_stamp pid)" 2>/dev/null ||
@@ -184,8 +209,6 @@ else
     "Move it away, or use another folder: make VENV=DIR ..."
 fi
 
-# Other users of a shared checkout cannot write bytecode, so compile it for them.
-[ ! -w kvcore ] || "$venv/bin/python" -m compileall -q kvcore
 for stamp in course "$profile"; do
   echo "$fingerprint" >"$venv/.kvcore-$stamp"
 done

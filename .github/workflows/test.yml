@@ -28,7 +28,7 @@ jobs:
       - uses: actions/setup-node@v6
         with:
           node-version: "22"
-      - run: pip install uv && make lint lint-js
+      - run: make lint lint-js
   test:
     if: ${{ !github.event.repository.fork }}
     strategy:
@@ -48,7 +48,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - run: pip install uv && make lab LAB_ARGS=--copy-only && make test EXTENDED=1
+      - run: make lab LAB_ARGS=--copy-only && make test EXTENDED=1
   windows:
     if: ${{ !github.event.repository.fork }}
     runs-on: windows-latest

@@ -17,8 +17,10 @@ case "$*" in
   *version_info* | *os.__file__*) echo MINOR ;;
   *ensurepip) test "$NO_VENV" != MINOR ;;
   *"import jupyterlab"*) test -e "$(dirname "$0")/kvcore" ;;
+  "-m pip config list") echo "$PIP_SETTING" ;;
+  "-m pip install "*uv==*) test -z "$NO_UV$OFFLINE" && cp "$PATH/fake-uv" "$(dirname "$0")/uv" ;;
   "-m pip install "*)
-    test -z "$SIGNAL" || kill -s "$SIGNAL" $PPID
+    test -z "$SIGNAL" || kill -s "$SIGNAL" "$(cat .venv/.kvcore-pid)"
     test -z "$OFFLINE$SIGNAL" && cp "$0" "$(dirname "$0")/kvcore" ;;
   "-m venv "*) mkdir -p "$3/bin" && cp "$0" "$3/bin/python" && test -z "$NO_PIP" ;;
 esac
@@ -27,7 +29,7 @@ FAKE_UV = """#!/bin/sh
 echo "uv $*" >> "$LOG"
 case $1 in
   venv) downloaded-python -m venv .venv ;;
-  pip) .venv/bin/python -m "$@" ;;
+  pip) test -z "$UV_ERROR" && .venv/bin/python -m "$@" || { echo "$UV_ERROR" >&2; exit 2; } ;;
 esac
 """
 TOOLS = ("sh", "make", "mkdir", "cp", "mv", "dirname", "rm", "find", "cat", "cksum", "ls")
@@ -55,6 +57,7 @@ def checkout(tmp_path):
     for tool in TOOLS:
         (tools / tool).symlink_to(shutil.which(tool) or pytest.skip(f"no {tool}"))
     add_python(folder, "python3", 12)
+    add_program(folder, "fake-uv", FAKE_UV)
     return folder
 
 
@@ -73,10 +76,49 @@ def make_and_fail(checkout: Path, *arguments: str, **environment: str) -> None:
 
 
 def test_lab_installs_only_the_pinned_course_extra(checkout):
-    calls = make(checkout, "lab", "LAB_ARGS=--port=9999")
+    calls = make(checkout, "lab", "LAB_ARGS=--port=9999", PIP_SETTING="global.cert='/proxy.pem'")
+    assert "\nuv pip install " in calls
+    assert "--upgrade-strategy" not in calls, "pip must install nothing but uv"
     assert "--constraint scripts/constraints.txt -e .[course]\n" in calls
     assert calls.endswith(" lab work --port=9999\n")
     assert "pip install" not in make(checkout, "lab")
+
+
+@pytest.mark.parametrize(
+    ("environment", "reason"),
+    [
+        ({"PIP_SETTING": "global.index-url='mirror'"}, "index or proxy"),
+        ({"PIP_SETTING": ":env:.extra-index-url='mirror'"}, "index or proxy"),
+        ({"PIP_SETTING": "install.no-index='true'"}, "index or proxy"),
+        ({"PIP_SETTING": "global.proxy='gateway'"}, "index or proxy"),
+        ({"NO_UV": "yes"}, "uv is unavailable"),
+        ({"UV_ERROR": "unknown issuer"}, "uv failed"),
+    ],
+)
+def test_falls_back_to_pip_with_one_line(checkout, capfd, environment, reason):
+    calls = make(checkout, "lab", **environment)
+    assert "pip install -q --no-compile --upgrade-strategy eager --constraint" in calls
+    assert ("\nuv pip install " in calls) == (reason == "uv failed")
+    _, line = "".join(capfd.readouterr()).splitlines()
+    assert reason in line
+
+
+def test_error_of_the_users_own_uv_is_shown_only_if_pip_fails_too(checkout, capfd):
+    make(checkout, "lab")
+    add_program(checkout, "uv", FAKE_UV)
+    make_and_fail(checkout, "test", UV_ERROR="unknown issuer", OFFLINE="yes")
+    assert "unknown issuer" in capfd.readouterr().err
+    assert "uv==" not in make(checkout, "test", UV_ERROR="unknown issuer")
+    assert not capfd.readouterr().err
+
+
+def test_only_an_explicit_installation_compiles_bytecode(checkout):
+    assert "compile" not in make(checkout, "lab", "test").replace("--no-compile", "")
+    folders = ["kvcore", "course/kvcourse", ".venv/lib/python3.12/site-packages"]
+    for folder in folders:
+        (checkout / folder).mkdir(parents=True)
+    calls = make(checkout, "install-course").splitlines()
+    assert [call.split()[-1] for call in calls if "compileall" in call] == folders
 
 
 def test_tests_add_their_dependencies_once(checkout):
@@ -124,7 +166,7 @@ def test_conda_environment_keeps_its_packages_when_the_checkout_moves(checkout):
     make(checkout, "lab", f"VENV={conda}")
     calls = make(checkout.rename(checkout.with_name("other")), "lab", f"VENV={conda}")
     assert "pip install" in calls
-    assert not {"--constraint", "--upgrade"} & set(calls.split())
+    assert not {"--constraint", "--upgrade", "uv"} & set(calls.split())
     assert (conda / "conda-meta").exists()
 
 
