@@ -22,7 +22,6 @@ MAX_FUNCTION_LINES = 50
 PURE = (
     "limits.py",
     "structs.py",
-    "serialization.py",
     "trace.py",
     "nats/",
     "raft/",

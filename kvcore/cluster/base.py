@@ -17,7 +17,7 @@ from kvcore.cluster import buckets, replicas
 from kvcore.cluster.recording_client import OperationLog, OperationRow
 from kvcore.cluster.replicas import ReplicaStatus, fetch_replicas
 from kvcore.cluster.trace_rows import MessageRow, RaftStateRow
-from kvcore.frames import build_frame
+from kvcore.dataframes import build_frame
 from kvcore.sim.errors import (
     CLIENT_METHODS,
     CLOSED_MESSAGE,

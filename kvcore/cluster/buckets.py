@@ -9,7 +9,7 @@ from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
 from kvcore.cluster.replicas import NoLeaderError
-from kvcore.frames import decode_text
+from kvcore.dataframes import decode_text
 from kvcore.node.streams.follower_reads import ANY, READS
 from kvcore.structs import FrozenStruct
 

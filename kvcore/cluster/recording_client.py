@@ -16,7 +16,7 @@ from nats.aio.client import Client
 
 from kvcore import limits
 from kvcore.cluster.replicas import INTERNAL_CLIENT
-from kvcore.frames import decode_text
+from kvcore.dataframes import decode_text
 from kvcore.sim.errors import WRONG_LOOP_MESSAGE, NotSupportedError, SimulationStalled
 from kvcore.sim.tracing.kv_protocol import KEY_NOT_FOUND, KeyReply, parse_reply, parse_request
 

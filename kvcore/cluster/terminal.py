@@ -18,7 +18,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Sequence
 
-from kvcore import executables
+from kvcore import doctor
 from kvcore.cluster import programs
 from kvcore.cluster.credentials import split_login
 from kvcore.nats.display import escape_controls, redact_credentials
@@ -107,7 +107,7 @@ def _parse(command: str) -> tuple[list[str], bytes]:
 def official_cli() -> str | None:
     """Return the path of the official `nats` CLI, or None if it is not installed."""
     return next(
-        (path for path in executables.find_executables("nats") if not path.startswith(sys.prefix)),
+        (path for path in doctor.find_executables("nats") if not path.startswith(sys.prefix)),
         None,
     )
 

@@ -10,8 +10,7 @@ Changing an encoding requires a new `storage.records.VERSION` and `routing.proto
 
 from typing import TypeAlias
 
-from kvcore.serialization import MsgpackCodec
-from kvcore.structs import PackedStruct, Uint64
+from kvcore.structs import MsgpackCodec, PackedStruct, Uint64
 
 
 class Publish(PackedStruct, tag=1):

@@ -17,7 +17,7 @@ from hashlib import sha256
 from typing import Any, TypeAlias
 
 from kvcore.cluster.notebook import running_ipython
-from kvcore.external_tools import diagnose_docker, diagnose_nats_server
+from kvcore.doctor import diagnose_docker, diagnose_nats_server
 from kvcore.lab.predictions import NO_PREDICTION
 from kvcore.lab.progress_file import prediction
 from kvcore.lessons import find_lesson

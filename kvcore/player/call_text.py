@@ -3,7 +3,7 @@
 A request that does not address a single key is described by its subject.
 """
 
-from kvcore.frames import decode_text
+from kvcore.dataframes import decode_text
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.kv_protocol import (
     KEY_NOT_FOUND,

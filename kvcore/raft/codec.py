@@ -4,7 +4,7 @@ from zlib import crc32
 
 from kvcore.raft.entry import CodecError, decode_members
 from kvcore.raft.messages import AppendEntries, InstallSnapshot, Message
-from kvcore.serialization import MsgpackCodec
+from kvcore.structs import MsgpackCodec
 
 _CRC_BYTES = 4
 _CODEC = MsgpackCodec[Message](Message, CodecError)

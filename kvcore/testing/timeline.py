@@ -4,10 +4,10 @@ import math
 from collections.abc import Callable
 from typing import Literal, TypeAlias
 
-from kvcore.event_echo import echo
 from kvcore.sim.tracing.fault_text import FAULT_KINDS, NETWORK_KINDS, STATUS_TEXTS, FaultDescriber
 from kvcore.structs import FrozenStruct
 from kvcore.trace import Trace
+from kvcore.verify.event_echo import echo
 
 TimelineKind: TypeAlias = Literal["fault", "leader", "process", "log", "error", "failure"]
 

@@ -20,7 +20,6 @@ from typing import Any, NoReturn
 
 from msgspec.structs import replace
 
-from kvcore.event_echo import echo
 from kvcore.limits import MILLISECOND_NS, SECOND_NS, Nanos
 from kvcore.raft.core import Raft
 from kvcore.raft.custom import CustomRaft, MakeConsensus
@@ -37,6 +36,7 @@ from kvcore.raft.state import (
     recover_state,
     rejoining_state,
 )
+from kvcore.verify.event_echo import echo
 from kvcore.verify.harness_server import Addressed, DiskImage, HarnessServer, ServerStep
 from kvcore.verify.invariants import Invariants, InvariantViolated
 from kvcore.verify.model_checker import describe_message

@@ -79,7 +79,7 @@ def test_doctor_warns_about_port_in_use(monkeypatch):
 def test_doctor_finds_the_programs_that_lessons_use(monkeypatch, tmp_path):
     program = tmp_path / "nats"
     program.touch(mode=0o755)
-    monkeypatch.setattr("kvcore.executables._TOOLS", tmp_path)
+    monkeypatch.setattr("kvcore.doctor._TOOLS", tmp_path)
     monkeypatch.setenv("PATH", "")
     monkeypatch.setenv("HOME", str(tmp_path))
     assert Finding("PASS", "nats", str(program)) in doctor._check_programs()

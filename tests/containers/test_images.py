@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvcore import executables
+from kvcore import doctor
 from kvcore.cluster.docker import images
 from tests.support.require import program, require
 
@@ -28,7 +28,7 @@ def test_prefers_statically_linked_nats_server(
     require("go")
     static = program("nats-server")
     dynamic = shutil.copy(Path(sys.executable).resolve(), tmp_path / "nats-server")
-    monkeypatch.setattr(executables, "find_executables", lambda _name: iter([str(dynamic), static]))
+    monkeypatch.setattr(doctor, "find_executables", lambda _name: iter([str(dynamic), static]))
     if images.list_libraries(static):
         pytest.skip("the nats-server of this machine is dynamic itself")
     assert images._find_nats_binary() == static
@@ -37,5 +37,5 @@ def test_prefers_statically_linked_nats_server(
 def test_ignores_script_named_nats_server(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     script = tmp_path / "nats-server"
     script.write_text("#!/bin/sh\n")
-    monkeypatch.setattr(executables, "find_executables", lambda _name: iter([str(script)]))
+    monkeypatch.setattr(doctor, "find_executables", lambda _name: iter([str(script)]))
     assert images._find_nats_binary() is None

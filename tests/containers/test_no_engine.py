@@ -5,7 +5,7 @@ import gc
 import pytest
 
 from kvcore.cluster.docker.engine import NoEngineError
-from kvcore.external_tools import explain_docker_error
+from kvcore.doctor import explain_docker_error
 from kvcore.lab import Cluster
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from kvcore import executables
+from kvcore import doctor
 from kvcore.cluster import Cluster, NotSupportedError
 from kvcore.cluster.local import nats_processes
 from kvcore.cluster.local.nats_processes import NoNatsServer
@@ -214,7 +214,7 @@ def test_nats_backend_starts_local_servers_even_if_url_is_set(monkeypatch):
 
 
 def test_missing_nats_server_gives_install_instructions(monkeypatch):
-    monkeypatch.setattr(executables, "find_executables", lambda _name: iter(()))
+    monkeypatch.setattr(doctor, "find_executables", lambda _name: iter(()))
     with pytest.raises(NoNatsServer, match=r"go install .*nats-server.*Cluster\.processes\(3\)"):
         Cluster.nats_processes(3)
 

@@ -9,10 +9,10 @@ from unittest.mock import Mock
 import nbformat
 import pytest
 
-from kvcore import doctor, executables
+from kvcore import doctor
 from kvcore.cluster.docker.engine import NoEngineError
 from kvcore.cluster.local.nats_processes import NoNatsServer
-from kvcore.external_tools import find_nats_server
+from kvcore.doctor import find_nats_server
 from kvcore.lab import Cluster
 from kvcore.lab.recorded_results import is_recorded
 from kvcore.lessons import find_lesson
@@ -23,9 +23,9 @@ from tests.support.require import ROOT
 from tests.support.wait import HANG_S
 
 HIDE_TOOLS = """
-import os, kvcore.executables
+import os, kvcore.doctor
 os.environ["DOCKER_HOST"] = "tcp://127.0.0.1:1"
-kvcore.executables.find_executables = lambda name: iter(())
+kvcore.doctor.find_executables = lambda name: iter(())
 """
 
 
@@ -110,7 +110,7 @@ def test_predictions_and_checks_are_the_learners_own(kernel):
 @pytest.mark.slow
 def test_setup_cell_ends_the_replay_once_the_tool_is_installed(kernel):
     run_cell(kernel, "check_tools(")
-    kernel.run("kvcore.external_tools.find_nats_server = lambda: 'nats-server'")
+    kernel.run("kvcore.doctor.find_nats_server = lambda: 'nats-server'")
     assert run_cell(kernel, "check_tools(").stdout == ""
     reply = run_cell(kernel, "cluster fields")
     assert reply.error == "NameError"
@@ -144,7 +144,7 @@ def install_servers(tmp_path, monkeypatch):
 
     monkeypatch.setenv("DOCKER_HOST", "tcp://127.0.0.1:1")
     monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.setattr(executables, "_TOOLS", tmp_path)
+    monkeypatch.setattr(doctor, "_TOOLS", tmp_path)
     return install
 
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from kvcore.external_tools import diagnose_docker
+from kvcore.doctor import diagnose_docker
 from tests.support.require import find, skip_or_fail
 from tests.support.wait import HANG_S, eventually
 

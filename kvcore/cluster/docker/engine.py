@@ -18,7 +18,7 @@ from typing import Any
 
 import psutil
 
-from kvcore.external_tools import MissingToolError, connect_docker
+from kvcore.doctor import MissingToolError, connect_docker
 from kvcore.sim.errors import NoTracebackError
 
 CLUSTER = "kvcore.cluster"

@@ -21,9 +21,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from kvcore import executables
+from kvcore import doctor
 from kvcore.cluster.programs import environment
-from kvcore.external_tools import DOCKERFILE, NO_CHECKOUT
+from kvcore.doctor import DOCKERFILE, NO_CHECKOUT
 from kvcore.sim.errors import NoTracebackError
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -186,7 +186,7 @@ def _ensure_nats(client: Any, report: ProgressCallback) -> str:
 def _find_nats_binary() -> str | None:
     """Return the path of a local Linux nats-server, preferring a static binary, or None."""
     candidates = sorted(
-        executables.find_executables("nats-server"), key=lambda path: len(list_libraries(path))
+        doctor.find_executables("nats-server"), key=lambda path: len(list_libraries(path))
     )
     return next((path for path in candidates if _is_elf(path)), None)
 

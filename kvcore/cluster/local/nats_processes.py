@@ -17,7 +17,7 @@ from typing import Any
 from kvcore.cluster.local.processes import LocalCluster
 from kvcore.cluster.local.server_process import ServerProcess
 from kvcore.cluster.programs import can_place_replicas
-from kvcore.external_tools import MissingToolError, find_nats_server
+from kvcore.doctor import MissingToolError, find_nats_server
 from kvcore.sim.errors import NoTracebackError
 
 _DOCKER_ONLY = ("partition", "heal")

@@ -13,7 +13,7 @@ from msgspec.structs import astuple, replace
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.frames import decode_text
+from kvcore.dataframes import decode_text
 from kvcore.lab.checks.feedback import clip
 from kvcore.lab.diagrams.messages import place_call
 from kvcore.lab.diagrams.raft_logs import convert_state, logs

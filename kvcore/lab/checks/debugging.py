@@ -7,12 +7,12 @@ from contextlib import contextmanager
 from typing import Any
 
 from kvcore.custom_code import CustomCodeError
-from kvcore.event_echo import echo_events
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.cases import CheckCase
 from kvcore.lab.checks.feedback import Rejected, clip, print_message
 from kvcore.lab.checks.traceback_text import walk_causes
 from kvcore.sim.runtime.coroutine_stack import strip_library_frames
+from kvcore.verify.event_echo import echo_events
 
 
 class DebuggerQuit(KeyboardInterrupt):

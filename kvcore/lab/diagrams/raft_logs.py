@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.frames import decode_text
+from kvcore.dataframes import decode_text
 from kvcore.lab.diagrams.servers import group_name, require_cluster, require_simulated
 from kvcore.node.consensus.entry_text import describe_entry
 from kvcore.node.node import Node

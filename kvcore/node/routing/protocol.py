@@ -23,8 +23,7 @@ from kvcore.jetstream.stream.sources import Origin, OriginBatch
 from kvcore.nats.json_text import loads
 from kvcore.nats.subject import is_well_formed
 from kvcore.raft.messages import IdleHeartbeat
-from kvcore.serialization import MsgpackCodec
-from kvcore.structs import FrozenStruct, PackedStruct, Uint64
+from kvcore.structs import FrozenStruct, MsgpackCodec, PackedStruct, Uint64
 
 PROTOCOL = 5  # peers with any other version are rejected
 

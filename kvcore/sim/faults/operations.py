@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Literal, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from kvcore.frames import build_frame, decode_text
+from kvcore.dataframes import build_frame, decode_text
 from kvcore.limits import Nanos
 from kvcore.nats.display import escape_controls
 from kvcore.sim.runtime.clock import to_seconds

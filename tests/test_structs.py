@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kvcore.serialization import MsgpackCodec
+from kvcore.structs import MsgpackCodec
 
 
 class InvalidNamesError(ValueError):
