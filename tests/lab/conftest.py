@@ -32,12 +32,3 @@ def signals(request, monkeypatch):
 def sample_course(monkeypatch):
     """Add the sample lessons 90 and 91 to the course."""
     monkeypatch.setattr(kvcourse, "__path__", [*kvcourse.__path__, str(SAMPLE / "kvcourse")])
-
-
-@pytest.fixture(scope="module")
-def shared_kernel():
-    from tests.support.kernel import Kernel  # Pyodide loads this file too, and has no ZeroMQ.
-
-    kernel = Kernel()
-    yield kernel
-    kernel.stop()
