@@ -1,6 +1,7 @@
 """The cluster interface that all backends share. See `api.py` for opening a cluster."""
 
 import asyncio
+import inspect
 import time
 import warnings
 from abc import ABC, abstractmethod
@@ -34,16 +35,10 @@ Time = float | datetime  # seconds since the cluster started, or a value of `Clu
 _ROUNDING_SECONDS = 1e-6  # the resolution of a datetime
 _TRANSFER_SECONDS = 30.0
 _POLL_SECONDS = 0.1
-_CONTROL_METHODS = (
-    *("crash", "restart", "pause", "resume", "power_cut", "partition", "cut", "heal"),
-    *("step_down", "swap", "rewind", "disconnect", "shell", "slow_links", "slow_disk"),
-    *("replace_disk", "add_server", "remove_server", "recover"),
-)
-_DISABLED_ON_CLOSE = (*_CONTROL_METHODS, "connect", "leader", "replicas", "shell_output", "output")
 _PROCESS_BACKENDS = "Cluster.processes(3), Cluster.nats_processes(3)"
 _MANAGED_BACKENDS = f"Cluster.sim(), {_PROCESS_BACKENDS} or Cluster.docker(3)"
 _REAL_BACKENDS = f"{_PROCESS_BACKENDS}, Cluster.docker(3) or Cluster.nats(url)"
-_SUPPORTED_BY = {
+_SUPPORTED_BY = {  # the methods that only some backends have
     "crash": _MANAGED_BACKENDS,
     "restart": _MANAGED_BACKENDS,
     "pause": _MANAGED_BACKENDS,
@@ -64,6 +59,7 @@ _SUPPORTED_BY = {
     "shell_output": _REAL_BACKENDS,
     "output": _REAL_BACKENDS,
 }
+_CONTROL_METHODS = ("step_down", "disconnect", *_SUPPORTED_BY)
 
 
 class Swap(Protocol):
@@ -246,9 +242,7 @@ class BaseCluster(ABC):
     def _disable_methods(self, *exempt: str, reason: str = CLOSED_MESSAGE) -> None:
         """Make later calls on this cluster and its clients raise an error that gives `reason`."""
         self._is_disabled = True
-        disable_methods(
-            self, (method for method in _DISABLED_ON_CLOSE if method not in exempt), reason
-        )
+        disable_methods(self, _DISABLED_ON_CLOSE.difference(exempt), reason)
         for client in self._clients:
             disable_methods(client, CLIENT_METHODS, reason)
 
@@ -731,6 +725,14 @@ class BaseCluster(ABC):
         for client in self.clients:
             await client.close()
         self.close()
+
+
+# Every coroutine needs the servers. The other methods can still read a closed cluster's records.
+_DISABLED_ON_CLOSE = frozenset(_CONTROL_METHODS).union(
+    name
+    for name, _ in inspect.getmembers(BaseCluster, inspect.iscoroutinefunction)
+    if not name.startswith("_")
+)
 
 
 def complete_partition(

@@ -189,7 +189,7 @@ def test_process_cluster_lifecycle():
         process = cluster.members[0]
         assert set(cluster.supported_methods) == {
             *("crash", "restart", "pause", "resume", "power_cut", "partition", "heal"),
-            *("shell", "disconnect", "step_down"),
+            *("shell", "shell_output", "output", "disconnect", "step_down"),
         }
         assert await put_and_get(cluster) == b"value"
         assert repr(cluster) == "Cluster processes · n1 up · 1 client"
@@ -304,7 +304,8 @@ def test_external_nats_supports_clients_and_shell_but_not_crash(capsys):
         servers = Cluster.processes(1, auxiliary=True)
         try:
             cluster = Cluster.nats(servers.urls[0])
-            assert cluster.supported_methods == ("step_down", "disconnect", "shell")
+            shell = ("shell", "shell_output", "output")
+            assert cluster.supported_methods == ("step_down", "disconnect", *shell)
             assert await put_and_get(cluster) == b"value"
             assert repr(cluster) == "Cluster nats · nats://…@127.0.0.1:<port>"
             with pytest.raises(NotSupportedError, match="does not support crash"):

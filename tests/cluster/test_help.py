@@ -7,6 +7,7 @@ from IPython.core.oinspect import Inspector
 from nats.aio.client import Client
 
 from kvcore.cluster import BaseCluster
+from kvcore.cluster.base import _SUPPORTED_BY
 from kvcore.cluster.docker.containers import DockerCluster
 from kvcore.cluster.local.nats_processes import NatsProcessCluster
 from kvcore.cluster.local.processes import ProcessCluster
@@ -39,7 +40,16 @@ def test_every_method_shows_its_shared_help(backend):
             assert text == inspect.getdoc(getattr(BaseCluster, name)), name
             assert ">>> " in text, name
         if inspect.iscoroutinefunction(getattr(backend, name)):
+            assert hasattr(BaseCluster, name), f"Declare {name} in BaseCluster."
             assert f"await cluster.{name}(" in text, name
+
+
+def test_every_optional_method_names_the_backends_that_have_it():
+    sources = {
+        name: inspect.getsource(getattr(BaseCluster, name)) for name in list_methods(BaseCluster)
+    }
+    optional = {name for name, text in sources.items() if f'_raise_unsupported("{name}"' in text}
+    assert optional == set(_SUPPORTED_BY), "Update _SUPPORTED_BY in kvcore/cluster/base.py."
 
 
 @pytest.mark.parametrize("name", ["request", "publish", "subscribe", "flush"])

@@ -68,7 +68,8 @@ def test_nats_server_lifecycle_preserves_data(monkeypatch):
         cluster = Cluster.open(servers=1)
         pid, directory = cluster.members[0].pid, cluster.directory
         assert set(cluster.supported_methods) == {
-            *("crash", "restart", "pause", "resume", "step_down", "disconnect", "shell")
+            *("crash", "restart", "pause", "resume", "step_down", "disconnect"),
+            *("shell", "shell_output", "output"),
         }
         kv = await bucket(cluster, "b")
         assert await kv.put("key", b"value") == 1
