@@ -34,8 +34,8 @@ class EntryKind(IntEnum):
     MEMBERS = 2  # a membership change (Raft §6)
 
 
-class Entry(PackedStruct):
-    """A Raft log entry."""
+class Entry(PackedStruct, gc=False):
+    """A Raft log entry. It can't be part of a cycle, so the garbage collector need not visit it."""
 
     index: Uint64
     term: Uint64

@@ -31,7 +31,8 @@ def check_limits(
     is_rollup: bool,
 ) -> ApiError | None:
     """Return an error if the message would exceed a limit of a stream with discard `new`."""
-    if config.discard != "new":
+    has_limits = config.max_msgs > 0 or config.max_bytes > 0 or config.discard_new_per_subject
+    if config.discard != "new" or not has_limits:
         return None
     replaces = 0 < config.max_msgs_per_subject <= messages.count_for(subject)
     if replaces and config.discard_new_per_subject and not is_rollup:

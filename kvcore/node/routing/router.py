@@ -19,6 +19,8 @@ from itertools import chain
 from random import Random
 from typing import TypeAlias
 
+from msgspec import Struct
+
 from kvcore import limits
 from kvcore.nats import replies
 from kvcore.nats.interest import Interest
@@ -28,43 +30,26 @@ from kvcore.node.routing.remote_interest import PeerSubscription, RemoteInterest
 from kvcore.node.routing.route import Route
 
 
-class Publication:
+class Publication(Struct, eq=False):
     """A published message that is being routed.
 
     A local handler may change `is_answered` and `header` before the message is sent to peers.
 
     Attributes:
         source: The publishing client's session, or None if no local client published it.
+        link: The link to the peer that forwarded it, or None.
         is_answered: Set by a local handler that replies, so that no other server replies too.
     """
 
-    __slots__ = (
-        "_with_header",
-        "_without_header",
-        "header",
-        "is_answered",
-        "payload",
-        "reply",
-        "source",
-        "subject",
-    )
-
-    def __init__(
-        self,
-        subject: str,
-        reply: str,
-        header: bytes | None,
-        payload: bytes,
-        source: Session | None = None,
-    ) -> None:
-        self.subject = subject
-        self.reply = reply
-        self.header = header
-        self.payload = payload
-        self.source = source
-        self.is_answered = False
-        self._without_header: tuple[bytes, bytes] | None = None
-        self._with_header: tuple[bytes, bytes] | None = None
+    subject: str
+    reply: str
+    header: bytes | None
+    payload: bytes
+    source: Session | None = None
+    link: Route | None = None
+    is_answered: bool = False
+    _without_header: tuple[bytes, bytes] | None = None
+    _with_header: tuple[bytes, bytes] | None = None
 
     def __repr__(self) -> str:
         return f"Publication({self.subject!r}, {self.reply!r}, {self.header!r}, {self.payload!r})"
@@ -77,7 +62,7 @@ class Publication:
     @property
     def is_peer_behind(self) -> bool:
         """Whether the message came from a slow peer, so that its reply should wait."""
-        return False
+        return self.link is not None and self.link.is_behind and not self.link.is_closed
 
     def frame(self, *, with_header: bool) -> tuple[bytes, bytes]:
         """Return the encoded MSG or HMSG as the bytes before and after the subscription ID."""
@@ -92,28 +77,6 @@ class Publication:
                 self.subject, self.reply, None, self.payload
             )
         return self._without_header
-
-
-class PeerPublication(Publication):
-    """A message that was forwarded by a peer."""
-
-    __slots__ = ("_link",)
-
-    def __init__(
-        self,
-        subject: str,
-        reply: str,
-        header: bytes | None,
-        payload: bytes,
-        link: Route,
-    ) -> None:
-        super().__init__(subject, reply, header, payload)
-        self._link = link
-
-    @property
-    def is_peer_behind(self) -> bool:
-        """Whether the message came from a slow peer, so that its reply should wait."""
-        return self._link.is_behind and not self._link.is_closed
 
 
 Handler: TypeAlias = Callable[[Publication], None]

@@ -41,7 +41,7 @@ from kvcore.node.routing.protocol import (
 )
 from kvcore.node.routing.remote_interest import RemoteInterest
 from kvcore.node.routing.route import Route
-from kvcore.node.routing.router import PeerPublication
+from kvcore.node.routing.router import Publication
 from kvcore.node.timers import Task, Timers
 from kvcore.raft.entry import CodecError
 from kvcore.raft.messages import IdleHeartbeat
@@ -332,7 +332,7 @@ class Routes:
         self._listener.on_routes_changed()
 
     def _deliver(self, link: Route, frame: RoutedMessage) -> None:
-        message = PeerPublication(frame.subject, frame.reply, frame.header, frame.payload, link)
+        message = Publication(frame.subject, frame.reply, frame.header, frame.payload, link=link)
         link.in_msgs += 1
         link.in_bytes += message.size
         self._broker.router.receive(
