@@ -84,7 +84,7 @@ install_packages() {
   echo "Setting up $venv."
   [ ! -d "$venv/conda-meta" ] || echo "Keeping the versions that conda installed."
   if has_uv; then
-    install_with_uv uv
+    install_profile uv pip install -q --python "$venv/bin/python"
   elif ! ensure_pip; then
     return 1
   elif [ -d "$venv/conda-meta" ]; then
@@ -92,25 +92,29 @@ install_packages() {
   elif has_pip_mirror; then
     install_with_pip "pip has an index or proxy setting, which uv would ignore"
   elif run_pip install -q --no-compile --only-binary :all: --retries 0 $pinned_uv >/dev/null 2>&1; then
-    install_with_uv "$venv/bin/uv"
+    install_with_pinned_uv || install_with_pip "uv failed" # for example, on a company's certificate
   else
     install_with_pip "uv is unavailable"
   fi
 }
 
 has_pip_mirror() {
-  case $(run_pip config list 2>/dev/null) in *index-url=* | *no-index=* | *proxy=*) ;; *) return 1 ;; esac
+  case $(export PIP_QUIET=0 && run_pip config list 2>/dev/null) in
+    *index-url=* | *pypi-url=* | *no-index=* | *proxy=*) return 0 ;;
+    *) return 1 ;;
+  esac
 }
 
-# pip can succeed where uv fails, for example with a company's certificate.
-install_with_uv() {
-  uv_output=$(install_profile "$1" pip install -q --python "$venv/bin/python" 2>&1) ||
-    install_with_pip "uv failed" || { warn "uv had failed with:" "$uv_output" && return 1; }
-}
+# The cache is temporary: files from an older one would keep its permissions, whatever the umask.
+install_with_pinned_uv() (
+  export UV_CACHE_DIR="$venv/.kvcore-uv-cache" UV_HTTP_RETRIES=1 # pip is the next attempt
+  trap 'rm -rf "$UV_CACHE_DIR"' EXIT
+  install_profile "$venv/bin/uv" pip install -q --python "$venv/bin/python" >/dev/null 2>&1
+)
 
 install_with_pip() {
   echo "Using pip, because $1. This can take a few minutes."
-  ensure_pip && install_profile run_pip install -q --no-compile --upgrade-strategy eager
+  install_profile run_pip install -q --no-compile --upgrade-strategy eager
 }
 
 install_profile() {

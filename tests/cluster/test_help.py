@@ -49,7 +49,8 @@ def test_every_optional_method_names_the_backends_that_have_it():
         name: inspect.getsource(getattr(BaseCluster, name)) for name in list_methods(BaseCluster)
     }
     optional = {name for name, text in sources.items() if f'_raise_unsupported("{name}"' in text}
-    assert optional == set(_SUPPORTED_BY), "Update _SUPPORTED_BY in kvcore/cluster/base.py."
+    assert not optional - set(_SUPPORTED_BY), "Add these to _SUPPORTED_BY in cluster/base.py."
+    assert not set(_SUPPORTED_BY) - optional, "These must call _raise_unsupported in BaseCluster."
 
 
 @pytest.mark.parametrize("name", ["request", "publish", "subscribe", "flush"])

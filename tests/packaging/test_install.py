@@ -17,7 +17,7 @@ case "$*" in
   *version_info* | *os.__file__*) echo MINOR ;;
   *ensurepip) test "$NO_VENV" != MINOR ;;
   *"import jupyterlab"*) test -e "$(dirname "$0")/kvcore" ;;
-  "-m pip config list") echo "$PIP_SETTING" ;;
+  "-m pip config list") test "$PIP_QUIET" = 1 || echo "$PIP_SETTING" ;;
   "-m pip install "*uv==*) test -z "$NO_UV$OFFLINE" && cp "$PATH/fake-uv" "$(dirname "$0")/uv" ;;
   "-m pip install "*)
     test -z "$SIGNAL" || kill -s "$SIGNAL" "$(cat .venv/.kvcore-pid)"
@@ -87,7 +87,8 @@ def test_lab_installs_only_the_pinned_course_extra(checkout):
 @pytest.mark.parametrize(
     ("environment", "reason"),
     [
-        ({"PIP_SETTING": "global.index-url='mirror'"}, "index or proxy"),
+        ({"PIP_SETTING": "global.index-url='mirror'", "PIP_QUIET": "1"}, "index or proxy"),
+        ({"PIP_SETTING": "global.pypi-url='mirror'"}, "index or proxy"),
         ({"PIP_SETTING": ":env:.extra-index-url='mirror'"}, "index or proxy"),
         ({"PIP_SETTING": "install.no-index='true'"}, "index or proxy"),
         ({"PIP_SETTING": "global.proxy='gateway'"}, "index or proxy"),
@@ -103,13 +104,11 @@ def test_falls_back_to_pip_with_one_line(checkout, capfd, environment, reason):
     assert reason in line
 
 
-def test_error_of_the_users_own_uv_is_shown_only_if_pip_fails_too(checkout, capfd):
+def test_pip_never_bypasses_the_users_own_uv_and_its_index(checkout, capfd):
     make(checkout, "lab")
     add_program(checkout, "uv", FAKE_UV)
-    make_and_fail(checkout, "test", UV_ERROR="unknown issuer", OFFLINE="yes")
-    assert "unknown issuer" in capfd.readouterr().err
-    assert "uv==" not in make(checkout, "test", UV_ERROR="unknown issuer")
-    assert not capfd.readouterr().err
+    make_and_fail(checkout, "test", UV_ERROR="the index is down")
+    assert "the index is down" in capfd.readouterr().err
 
 
 def test_only_an_explicit_installation_compiles_bytecode(checkout):
