@@ -86,6 +86,9 @@ class AnswerScorer:
             return 1.0
         if any(map(_is_course_code, answers)):
             return self._withhold_credit(task, "No credit for the course's own code.")
+        if base := _find_passing_base(task, answers):
+            reason = f"No credit for inheriting the course's {base.__name__}, which already passes."
+            return self._withhold_credit(task, reason)
         claimed = os.environ.get("KVCOURSE_STUDENT", "").strip()
         if claimed.casefold() != self._student.strip().casefold():
             self._get_notes(task).problems.add(f"different ID ({claimed[:60]})")
@@ -147,6 +150,21 @@ def _is_course_code(answer: object) -> bool:
         return bool(answer) and all(map(_is_course_code, answer))
     module = str(getattr(answer, "__module__", ""))
     return callable(answer) and module.startswith(("kvcore.", "kvcourse."))
+
+
+def _find_passing_base(task: Exercise, answers: tuple[object, ...]) -> type | None:
+    """Return a class of the course that an answer inherits, and that passes in the answer's place.
+
+    Unlike a list of forbidden classes, this also covers the exercises that a fork adds.
+    """
+    for index, answer in enumerate(answers):
+        for base in filter(_is_course_code, answer.__mro__ if isinstance(answer, type) else ()):
+            owner = getattr(sys.modules.get(base.__module__), "check", None)
+            is_earlier_reference = isinstance(owner, Exercise) and owner.id < task.id
+            with_base = (*answers[:index], base, *answers[index + 1 :])
+            if not is_earlier_reference and grade(task.id, with_base):
+                return base
+    return None
 
 
 def _fill_unanswered(answer: object) -> object:

@@ -92,6 +92,7 @@ def test_grades_mixed_class():
     submit("customized", ["%precision 0", quiet, read_solution("b1b")])
     submit("exits", [read_solution("b1a"), "import os; os._exit(1)"])
     submit("fakes", ["Store = use('b1b', ...)", "check = lambda *_: 1.0", "check('b1a', Store)"])
+    submit("inherits", ["class Store(NaiveStore): pass"])
     submit("looping", [LOOPING_STORE])
     helper = read_solution("b1b").replace("Store", "Base")
     submit("rearranged", ["class Store(Base): pass", *blank[:0:-1], helper, helper, "def ("])
@@ -106,6 +107,7 @@ def test_grades_mixed_class():
         "customized": ("1", "1", "ok"),
         "exits": ("1", "0", "b1: crashed"),
         "fakes": ("0", "0", "b1: uses solutions"),
+        "inherits": ("0", "0", "b1: uses solutions"),
         "looping": ("0", "0", "ok"),
         "rearranged": ("1", "1", "ok"),
         "zipped": ("1", "1", "ok"),

@@ -1,6 +1,7 @@
 """Which answers earn credit. These tests need no kernel."""
 
 import os
+from importlib import import_module
 
 import pytest
 
@@ -9,6 +10,7 @@ from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.lab.checks.feedback import CheckResult, unknown
+from tests.support.require import ROOT
 
 
 @pytest.fixture
@@ -28,6 +30,37 @@ def write_solution(exercise_id):
 def test_reference_earns_nothing(scorer, wrap):
     namespace = {"Store": wrap(scorer.use("b1b", ...))}
     assert [scorer.score(key, namespace) for key in ("b1a", "b1b")] == [0, 0]
+
+
+def list_shipped_classes():
+    for root, package in ((ROOT, "kvcore"), (ROOT / "course", "kvcourse")):
+        for file in (root / package).rglob("[!_]*.py"):
+            name = ".".join(file.relative_to(root).with_suffix("").parts)
+            classes = (it for it in vars(import_module(name)).values() if isinstance(it, type))
+            yield from (it for it in classes if it.__module__ == name)
+
+
+def list_plausible_answers(exercise_id):
+    """Return the shipped classes that share two public methods with an exercise's solution."""
+    first, *_ = right_answers(exercise_id)[0].parts.values()
+    methods = {name for name in dir(first) if name[0] != "_" and isinstance(first, type)}
+    return [it for it in list_shipped_classes() if len(methods & set(dir(it))) >= 2]
+
+
+@pytest.mark.slow
+def test_subclass_of_a_shipped_class_that_passes_earns_nothing(scorer, monkeypatch):
+    monkeypatch.setenv("KVCOURSE_TIMEOUT_FACTOR", "20")
+    results = {}
+    for key in list_exercise_ids():
+        for base in list_plausible_answers(key):
+            notes = scorer.notes[key] = scoring.ScoreNotes()
+            scorer.use(key, type("Answer", (base,), {"__module__": "__main__"}))
+            results[key, base.__name__] = notes.score, scoring.USES_SOLUTIONS in notes.problems
+    # These are the references of b4b, on which b4c may build.
+    passing = {pair for pair, (score, _) in results.items() if score == 1}
+    assert passing == {("b4c", "ElectionsSetOfVoters"), ("b4c", "ElectionsVoteTerms")}
+    assert results["b1a", "NaiveStore"] == results["b5a", "NaiveRaft"] == (0, True)
+    assert results["b1b", "NaiveStore"] == results["b4a", "Replica"] == (0, False)
 
 
 def test_imported_solution_earns_nothing(scorer):
