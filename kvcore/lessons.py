@@ -24,6 +24,7 @@ START_PAGE = "index.ipynb"
 MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when it was copied
 HANDOUT_LIST = "handout.txt"  # in the course: an instructor's additional files for learners
 HANDOUT_MARKER = ".handout"
+LICENSES = "LICENSE-kvcore.txt"  # in a handout, whose repository may have its own LICENSE
 WORKFLOW = ".github/workflows/classroom.yml"  # in a handout
 PARTS = {  # by the number of their first lesson
     "00": "Part I: Streams, revisions, replication and partitions",
@@ -141,8 +142,10 @@ def move_to_backup(file: Path) -> Path:
     return file.rename(next(path for path in candidates if not path.exists()))
 
 
-def write_atomically(target: Path, content: bytes, *, back_up: bool = False) -> Path | None:
-    """Replace a file only once its new content is complete.
+def write_atomically(
+    target: Path, content: bytes, *, back_up: bool = False, mode: int = 0o666
+) -> Path | None:
+    """Replace a file only once its new content is complete. It gets `mode`, less the umask.
 
     Returns:
         With `back_up`, the path of the previous version, if there was one and it differs.
@@ -152,6 +155,8 @@ def write_atomically(target: Path, content: bytes, *, back_up: bool = False) -> 
     """
     temporary = target.with_name(f".{target.name}.part")
     try:
+        temporary.unlink(missing_ok=True)  # a leftover would keep its own mode
+        temporary.touch(mode)
         temporary.write_bytes(content)
         differs = back_up and target.exists() and target.read_bytes() != content
         backup = move_to_backup(target) if differs else None

@@ -11,6 +11,7 @@ class NotebooksHook(BuildHookInterface):
             return
         pins = Path(self.root, "scripts/constraints.txt")  # for a handout's workflow
         build_data["force_include"][str(pins)] = "kvcore/classroom/constraints.txt"
+        build_data["force_include"][str(Path(self.root, "LICENSE"))] = "kvcore/classroom/LICENSE"
         for path in Path(self.root, "course").iterdir():
             if path.name != "kvcourse" and not path.name.startswith((".", "__")):
                 build_data["force_include"][str(path)] = f"kvcourse/notebooks/{path.name}"

@@ -12,6 +12,7 @@ from kvcore.lessons import (
     COURSE,
     HANDOUT_LIST,
     HANDOUT_MARKER,
+    LICENSES,
     MANIFEST,
     WORKFLOW,
     hash_content,
@@ -27,10 +28,12 @@ from kvcore.lessons import (
 )
 
 _WORKFLOW_TEMPLATE = Path(__file__).with_name("workflow.yml")
-_INSTALLED_PINS = Path(__file__).with_name("constraints.txt")
-_PINS = _INSTALLED_PINS if _INSTALLED_PINS.exists() else COURSE.parent / "scripts/constraints.txt"
 _IGNORED_FILES = (
     b".ipynb_checkpoints/\n.progress.json\n__pycache__/\ngrades*.csv\n.*.lock\n*.old-*\n"
+)
+_MERGE_ADVICE = (
+    "nbgitpuller may drop or mix the updates of {}. Students who have run such a notebook must "
+    "rename it to NAME-old.ipynb, pull again, and copy their answers to the new version."
 )
 
 
@@ -59,9 +62,13 @@ def build_handout(folder: Path, graded_lessons: Sequence[Path], course: Path = C
         for path in list_learner_files(course)
     }
     files[WORKFLOW] = _render_workflow(folder / WORKFLOW, graded_lessons, course)
-    files[".github/constraints.txt"] = _PINS.read_bytes()
+    files[".github/constraints.txt"] = _read_project_file("scripts/constraints.txt")
+    files[LICENSES] = read_licenses()
     written_hashes = read_manifest(folder)
     edited = _read_edited(folder, files, written_hashes)
+    at_risk = [
+        name for name in files if name not in edited and _may_conflict(folder / name, files[name])
+    ]
 
     folder.mkdir(parents=True, exist_ok=True)
     (folder / HANDOUT_MARKER).write_bytes(b"`kvcore lab` never changes a folder with this file.\n")
@@ -77,9 +84,20 @@ def build_handout(folder: Path, graded_lessons: Sequence[Path], course: Path = C
     changes |= {name: warning for name in _list_code_files(folder) if name not in hashes}
     return [
         *(f"{name}: {change}" for name, change in sorted(changes.items())),
+        *([_MERGE_ADVICE.format(", ".join(at_risk))] if at_risk else []),
         f"Left out: {', '.join(_list_omitted(course, course, set(files)))}",
         f"To include a file, list it in {course / HANDOUT_LIST}",
     ]
+
+
+def read_licenses() -> bytes:
+    """Return the notice that covers the lessons and the code, followed by the Apache License."""
+    return (COURSE / "LICENSE.md").read_bytes() + _read_project_file("LICENSE")
+
+
+def _read_project_file(name: str) -> bytes:
+    installed = Path(__file__).with_name(Path(name).name)  # see scripts/wheel_hook.py
+    return (installed if installed.exists() else COURSE.parent / name).read_bytes()
 
 
 def _check_folder(folder: Path, course: Path) -> None:
@@ -149,6 +167,19 @@ def _hash_newline_variants(content: bytes) -> set[str]:
     """Git converts line endings on Windows, which is not an edit."""
     unix = content.replace(b"\r\n", b"\n")
     return set(map(hash_content, (content, unix, unix.replace(b"\n", b"\r\n"))))
+
+
+def _may_conflict(old: Path, new: bytes) -> bool:
+    """Git merges by line, so it loses changes that touch a student's outputs or answers."""
+    is_update = old.suffix == ".ipynb" and old.exists()
+    return is_update and list(_outline_cells(old.read_bytes())) != list(_outline_cells(new))
+
+
+def _outline_cells(notebook: bytes) -> Iterator[tuple[object, ...]]:
+    for cell in json.loads(notebook)["cells"]:
+        # Students edit the exercises. Without an ID, only its source shows that a cell has moved.
+        needs_source = "exercise" in cell.get("metadata", {}).get("tags", ()) or "id" not in cell
+        yield cell["cell_type"], cell.get("id"), "".join(cell["source"]) if needs_source else ""
 
 
 def _list_code_files(folder: Path) -> list[str]:

@@ -23,6 +23,7 @@ from kvcore.lessons import (
     COURSE,
     EXAMPLES,
     HANDOUT_MARKER,
+    LICENSES,
     MANIFEST,
     hash_content,
     lessons,
@@ -323,7 +324,7 @@ def _is_course_module(path: PurePosixPath) -> bool:
 
 
 def _is_handed_out(name: str) -> bool:
-    return name in _read_course() or name in ("README.md", "LICENSE")  # of a handout's repository
+    return name in _read_course() or name in ("README.md", "LICENSE", LICENSES)  # of a handout
 
 
 @cache

@@ -14,6 +14,7 @@ def build(folder: Path) -> None:
     """Write one page per public module, and a search index, into `folder`."""
     pdoc.render.configure(
         docformat="google",
+        footer_text="kvcore is licensed under Apache-2.0.",
         show_source=False,
         template_directory=Path(__file__).with_name("templates") / "api",
     )

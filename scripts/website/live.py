@@ -9,10 +9,12 @@ from pathlib import Path
 
 import jinja2
 
-from kvcore.lessons import FLEET, copy_lessons
+from kvcore.classroom.handout import read_licenses
+from kvcore.lessons import FLEET, LICENSES, copy_lessons
 from scripts.website import packages
 
 _KERNEL = "@jupyterlite/pyodide-kernel-extension:kernel"
+_CREDIT = b"This site includes Pyodide (MPL-2.0): https://github.com/pyodide/pyodide\n\n"
 _OVERRIDES = {
     # A reload must not lose an answer.
     "@jupyterlab/docmanager-extension:plugin": {"autosaveInterval": 5},
@@ -28,6 +30,7 @@ def build(folder: Path) -> None:
         work = root / "files/work"
         copy_lessons(work)
         shutil.rmtree(work / FLEET)  # it starts processes, which a browser cannot do
+        (work / LICENSES).write_bytes(_CREDIT + read_licenses())  # the pages' footer links to it
         (root / "jupyter-lite.json").write_text(json.dumps(_build_settings()), "utf-8")
         (root / "overrides.json").write_text(json.dumps(_OVERRIDES), "utf-8")
         packages.install(root / "static/pyodide")

@@ -15,9 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from kvcore import __version__
+from kvcore.classroom.handout import read_licenses
 from kvcore.lab.jupyterlite import stored_outputs
 from kvcore.lab.recorded_results import NotebookJson, is_recorded
-from kvcore.lessons import lessons
+from kvcore.lessons import LICENSES, lessons
 
 ROOT = Path(__file__).parents[2]
 PYODIDE = ROOT / ".tools/node_modules/pyodide"
@@ -132,6 +133,7 @@ def _build_course_wheel(folder: Path) -> Path:
                     archive.write(file, file.relative_to(package.parent))
         metadata = f"Metadata-Version: 2.1\nName: kvcore\nVersion: {__version__}\n"
         archive.writestr(f"kvcore-{__version__}.dist-info/METADATA", metadata)
+        archive.writestr(f"kvcore-{__version__}.dist-info/licenses/{LICENSES}", read_licenses())
         stored = json.dumps(stored_outputs_of_lessons(), ensure_ascii=False)
         archive.writestr(str(stored_outputs.STORED.relative_to(ROOT)), stored)
     # A content hash in the file name invalidates browser caches.

@@ -97,6 +97,7 @@ def test_home_page_animates_and_links_to_first_lesson(site, page, screenshots):
         arg=shown,
     )
     page.screenshot(path=screenshots / "site.png")
+    assert "Pyodide (MPL-2.0)" in page.locator("footer").inner_text()
     link = page.get_by_role("link", name="Run lesson 00 here").first.get_attribute("href")
     assert link.startswith(f"live/lab/index.html?path=work/{LESSON}&")
     assert page.locator("table.lessons tbody tr").count() == len(lessons())

@@ -13,7 +13,7 @@ from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_outp
 from kvcore.classroom.handout import HandoutError, build_handout
 from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
-from kvcore.lessons import HANDOUT_MARKER, WORKFLOW, find_lesson, lessons, locate
+from kvcore.lessons import HANDOUT_MARKER, LICENSES, WORKFLOW, find_lesson, lessons, locate
 
 FIRST, ADDED = find_lesson("00").name, "19_sharding.ipynb"
 SOLUTION = right_answers("00a")[0].source
@@ -66,7 +66,8 @@ def test_has_no_outputs_and_grades_the_chosen_lessons(tmp_path):
 def test_has_lessons_and_listed_files_and_names_the_rest(course, handout):
     files = read(handout)
     visible = {name for name in files if not name.startswith(".")}
-    assert visible == {FIRST, ADDED, "homework.ipynb", "images/ring.svg"}
+    assert visible == {FIRST, ADDED, "homework.ipynb", "images/ring.svg", LICENSES}
+    assert 0 < files[LICENSES].index("CC BY 4.0") < files[LICENSES].index("TERMS AND CONDITIONS")
     assert "SECRET" not in str(files)
     messages = build_handout(handout, [], course)
     assert messages[0] == "Left out: grades.csv, handout.txt, kvcourse/, notes/"
@@ -94,7 +95,7 @@ def test_fresh_restores_a_lesson_that_the_instructor_did_not_change(course, hand
 
 
 def test_update_changes_only_its_own_unedited_files(course, handout):
-    own = dict.fromkeys([".git/HEAD", ".gitignore", "README.md", "images/ring.svg", WORKFLOW], "x")
+    own = dict.fromkeys([".git/HEAD", ".gitignore", "LICENSE", "images/ring.svg", WORKFLOW], "x")
     write(handout, own | {"homework.ipynb": make_notebook("# Edited here")})
     write(course, dict.fromkeys([FIRST, "20_new.ipynb"], make_notebook("# Due on Monday")))
     write(course, {"handout.txt": "homework.ipynb"})
@@ -109,6 +110,18 @@ def test_update_changes_only_its_own_unedited_files(course, handout):
     assert "Monday" in files[FIRST]
     assert "Edited here" in files["homework.ipynb"]
     assert "SECRET" not in str(files)
+
+
+def test_update_names_once_the_notebooks_that_git_may_not_merge(course, handout):
+    for text in ("old", "new"):
+        source = f"x = ...  # {text}"
+        edited = make_notebook(source)
+        write(course, {FIRST: edited, ADDED: edited.replace('"id": "a"', f'"id": "{text}"')})
+        write(course, {"home_no_ids.ipynb": edited.replace('"id": "a",', "")})
+        write(course, {"homework.ipynb": make_notebook(source, "exercise")})
+        messages = build_handout(handout, [], course)
+    (advice,) = (message for message in messages if "pull again" in message)
+    assert f"updates of {ADDED}, home_no_ids.ipynb, homework.ipynb. Students" in advice
 
 
 @pytest.mark.parametrize(

@@ -90,10 +90,11 @@ def test_wheel_leaves_an_applications_course_folder_alone(installed, tmp_path):
     assert run(installed[0] / "python", "-c", "import course.models", cwd=tmp_path) == "mine\n"
 
 
-def test_handout_from_the_wheel_has_the_pins(installed, tmp_path):
+def test_handout_from_the_wheel_has_the_pins_and_licenses(installed, tmp_path):
     run(installed[0] / "kvcore", "handout", ".", cwd=tmp_path)
     pins = (ROOT / "scripts/constraints.txt").read_bytes()
     assert (tmp_path / ".github/constraints.txt").read_bytes() == pins
+    assert (tmp_path / "LICENSE-kvcore.txt").read_bytes().endswith((ROOT / "LICENSE").read_bytes())
 
 
 def test_lab_without_the_course_extra_names_the_extra(installed, tmp_path):
