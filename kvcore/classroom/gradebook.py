@@ -6,7 +6,7 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from multiprocessing.pool import ThreadPool
 from pathlib import Path
 from threading import Lock
@@ -26,6 +26,7 @@ from kvcore.lessons import number, write_atomically
 from kvcore.structs import FrozenStruct
 
 _MAX_NAMED_FILES = 3
+_OWNER_ONLY = 0o600
 _READ_LOCK = Lock()  # the students of one download share a ZipFile
 
 
@@ -67,7 +68,8 @@ class Gradebook:
         self.exercise_ids = [key for lesson in lessons for key in list_lesson_exercises(lesson)]
         self._columns = ["student", *self.exercise_ids, "total", "possible", "status"]
         self._file = file
-        self.lock = FileLock(file.with_name(f".{file.name}.lock")) if file else nullcontext()
+        lock_file = file and file.with_name(f".{file.name}.lock")
+        self.lock = FileLock(lock_file, mode=_OWNER_ONLY) if lock_file else nullcontext()
         self._own_rows: dict[str, list[dict[str, str]]] = {}  # by ID in lowercase
         with self.lock:
             self._needs_backup = bool(file and file.exists())
@@ -117,9 +119,17 @@ class Gradebook:
             own[0] = earlier[0] | own[0]
         by_student[student] = own
         text = _format_rows(columns, (row for rows in by_student.values() for row in rows))
-        if backup := write_atomically(file, text.encode(), back_up=self._needs_backup):
+        if backup := _write_private(file, text.encode(), back_up=self._needs_backup):
             self._needs_backup = False
             print(f"The previous grades are in {backup}", file=sys.stderr)
+
+
+def _write_private(file: Path, content: bytes, *, back_up: bool) -> Path | None:
+    """Write a file that only its owner can read, and return the path of its backup, if any."""
+    if backup := write_atomically(file, content, back_up=back_up, mode=_OWNER_ONLY):
+        with suppress(PermissionError):  # it is a colleague's, or the file system has no modes
+            backup.chmod(_OWNER_ONLY)
+    return backup
 
 
 def _format_rows(
@@ -162,9 +172,10 @@ def write_grades(
 
 
 def _write_feedback(folder: Path, notebooks: dict[str, bytes]) -> None:
-    folder.mkdir(parents=True, exist_ok=True)
+    for path in (folder.parent, folder):
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name, content in notebooks.items():
-        write_atomically(folder / name, content, back_up=True)
+        _write_private(folder / name, content, back_up=True)
 
 
 def _grade_submission(

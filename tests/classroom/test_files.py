@@ -126,7 +126,7 @@ def test_pulled_handout_counts_although_the_outer_copy_is_another_version(is_tou
     copy_lessons(Path("class/ada"), Path("image"))
     if is_touched:
         write({NAME: SOLVED.replace("from mine import Store", "1 + 1")}, "class/ada")
-    write({NAME: SOLVED, "README.md": "Welcome"}, "class/ada/handout")
+    write({NAME: SOLVED, "README.md": "Welcome", "LICENSE-kvcore.txt": ""}, "class/ada/handout")
     assert grade() == [("ada", "2", "ok")]
 
 
@@ -224,6 +224,9 @@ def test_regrading_keeps_other_rows_added_columns_and_backups():
     assert "ok,late" in Path("grades.csv").read_text("utf-8")
     backups = [path.read_text("utf-8") for path in sorted(Path().rglob("*.old-*"))]
     assert backups == ["annotated", earlier]
+    grade("ada.zip", "--student=ada", "--feedback=new")
+    results = [*Path().glob("*grades*"), *Path("feedback/ada").iterdir(), Path("new")]
+    assert os.name == "nt" or not [path for path in results if path.stat().st_mode & 0o077]
 
 
 @pytest.mark.parametrize(
