@@ -7,7 +7,8 @@ NN is a lesson's number, or any notebook's path in course/ without the suffix, s
 Each lesson runs from top to bottom in a new kernel with the simulated cluster, its exercises
 unsolved. Outputs of exercises and checks, times and kernel versions are not stored. The execution
 count of a cell with outputs is its place among the code cells. Cells that call `check` are marked
-as not editable. Cells keep their ids, since tests name cells by them.
+as not editable. Cells keep their ids, since tests name cells by them. Other metadata, such as slide
+types, is kept.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from nbclient import NotebookClient
 
 from kvcore.lessons import COURSE, notebooks, number, write_atomically
 
-KEEP_CELL = {"tags", "editable", "deletable", "former_hashes"}
+RUN_METADATA = {"widgets", "interpreter", "vscode"}  # VS Code records its Python in the last two
 
 
 def merge_streams(outputs: list[nbformat.NotebookNode]) -> list[nbformat.NotebookNode]:
@@ -42,20 +43,21 @@ def merge_streams(outputs: list[nbformat.NotebookNode]) -> list[nbformat.Noteboo
 
 def clean(notebook: nbformat.NotebookNode) -> nbformat.NotebookNode:
     """Remove nondeterministic metadata and the outputs of exercises."""
-    notebook.metadata = {key: notebook.metadata[key] for key in {"tags"} & set(notebook.metadata)}
+    notebook.metadata = {k: v for k, v in notebook.metadata.items() if k not in RUN_METADATA}
     notebook.metadata |= {
         "kernelspec": {"display_name": "Python 3", "language": "python", "name": "python3"},
         "language_info": {"name": "python"},
     }
     count = 0
     for cell in notebook.cells:
-        cell.metadata = {k: v for k, v in cell.metadata.items() if k in KEEP_CELL}
+        cell.metadata.pop("execution", None)  # timestamps
         if cell.cell_type != "code":
             continue
         count += 1
-        if cell.source.startswith("check("):
-            cell.metadata |= {"tags": ["nbval-ignore-output"], "editable": False}
         tags = set(cell.metadata.get("tags", []))
+        if cell.source.startswith("check("):
+            tags.add("nbval-ignore-output")
+            cell.metadata |= {"tags": sorted(tags), "editable": False}
         if tags & {"exercise", "nbval-ignore-output"}:
             cell.outputs = []
         for output in cell.outputs:

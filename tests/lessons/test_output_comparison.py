@@ -12,7 +12,7 @@ from nbformat.v4 import new_code_cell, new_notebook, new_output
 
 from kvcore.lessons import COURSE
 from kvcore.viz import call_diagram
-from scripts.outputs import find_notebooks
+from scripts.outputs import clean, find_notebooks
 
 pytestmark = pytest.mark.slow
 
@@ -55,6 +55,14 @@ def test_changed_output_names_the_command_but_an_error_does_not(name, lesson, tm
     report = run_nbval(tmp_path, *cells, name=name).partition(b"short test summary")[0]
     assert re.findall(rb"make outputs LESSON=(\S+)", report) == [lesson.encode()]
     assert find_notebooks(lesson, tmp_path) == [tmp_path / name]
+
+
+def test_make_outputs_removes_only_the_metadata_of_a_run():
+    cell = new_code_cell("check(1)", metadata={"slideshow": {}, "execution": {}, "tags": ["own"]})
+    notebook = clean(new_notebook(cells=[cell], metadata={"rise": {}, "widgets": {}}))
+    assert notebook.metadata.keys() == {"rise", "kernelspec", "language_info"}
+    tags = ["nbval-ignore-output", "own"]
+    assert notebook.cells[0].metadata == {"slideshow": {}, "tags": tags, "editable": False}
 
 
 def test_make_outputs_rejects_an_unknown_lesson(tmp_path):

@@ -31,7 +31,7 @@ def find_calls(cells, function):
 def test_no_cell_hides_its_source(path):
     """JupyterLab's arrow keys skip such cells."""
     cells = nbformat.read(path, as_version=4).cells
-    assert [cell.id for cell in cells if "jupyter" in cell.metadata] == []
+    assert not [cell.id for cell in cells if cell.metadata.get("jupyter", {}).get("source_hidden")]
 
 
 def test_folded_explanation_follows_every_outcome_and_begins_with_an_option(path):
