@@ -1,4 +1,4 @@
-# Runs the notebooks in course/ and compares each cell with its stored output.
+# Runs the notebooks in course/ and compares each cell with its stored output. Then checks the exercises.
 # A fork runs this job instead of the other tests. Copy the pattern for notebooks of your own.
 name: notebooks
 on:
@@ -22,3 +22,5 @@ jobs:
       - run: python -m pip install -c scripts/constraints.txt -e ".[course]"
       # Like `make test`, this omits the lessons that need a Docker image or nats-server.
       - run: python -m pytest --nbval course -m "not docker and not nats"
+      # nbval runs only the stubs, which never reach an exercise's check.
+      - run: python -m pytest tests/lessons/test_exercises.py::test_first_solution_passes
