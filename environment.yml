@@ -27,7 +27,7 @@ dependencies:
   - nbval=0.11.*
   - pandas>=3,<4
   - pygments>=2.17
-  - pytest>=9
+  - pytest>=9,<10
   - tqdm>=4.66
   - pip:
       - nats-py>=2.17,<2.18   # conda-forge is some versions behind

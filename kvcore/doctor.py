@@ -35,7 +35,8 @@ SYNCS_COUNT = 10
 SLOW_SYNC_MS = 50
 FREE_DISK_BYTES = 500 * 1024 * 1024
 REQUIRED = ("msgspec", "nats-py", "psutil", "rich", "typer")
-COURSE = ("jupyterlab", "ipykernel", "ipywidgets")
+COURSE = ("ipykernel", "ipywidgets")
+_INSTALL_COURSE = 'pip install ".[course]" in the checkout'
 PROGRAMS = (
     (("nats",), "the official CLI", "lessons use kvcore's own instead"),
     (("chromium", "chromium-browser", "google-chrome"), "a browser", "only browser tests need it"),
@@ -219,10 +220,11 @@ def _check_python() -> Iterator[Finding]:
 
 def _check_packages() -> Iterator[Finding]:
     yield from _find_packages(REQUIRED, "FAIL", "pip install . in the checkout")
-    yield from _find_packages(COURSE, "WARN", 'pip install ".[course]" in the checkout')
+    yield from _find_packages(COURSE, "WARN", _INSTALL_COURSE)
 
 
 def _check_optional_packages() -> Iterator[Finding]:
+    yield from _find_packages(["jupyterlab"], "WARN", _INSTALL_COURSE)  # Colab doesn't need it
     if not IS_WINDOWS:
         yield from _find_packages(["uvloop"], "WARN", "pip install uvloop for twice the throughput")
     yield from _find_packages(

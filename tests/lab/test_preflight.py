@@ -11,6 +11,8 @@ def test_prints_one_line_or_else_the_problems(monkeypatch, capsys):
     monkeypatch.setattr(doctor, "FREE_DISK_BYTES", 0)
     preflight()
     assert capsys.readouterr().out == "Ready for the course.\n"
+    checked = [finding.name for check in doctor.NOTEBOOK_CHECKS for finding in check()]
+    assert "jupyterlab" not in checked  # Colab lacks it, and must not install the course extra
 
     monkeypatch.setattr(doctor, "REQUIRED", ("no-such-package",))
     preflight()
