@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.repeat, pytest.mark.docker, pytest.mark.serial]
 
 LESSON = find_lesson("00").name
 CULL_SOON = [f"--MappingKernelManager.cull_{name}" for name in ("idle_timeout=30", "interval=1")]
+SERVE_PAGES = ["--ServerApp.extra_static_paths=/tmp"]  # any student can configure this
 
 
 @pytest.fixture
@@ -32,7 +33,7 @@ def browser():
 
 
 def log_in(browser, hub, student):
-    page = browser.new_page()
+    page = browser.new_page(ignore_https_errors=True)
     page.set_default_timeout(PAGE_S * 1000)
     page.goto(hub.url)
     page.fill("[name=username]", student)
@@ -74,6 +75,22 @@ def assert_isolated(container, classmate):
     assert container.exec_run(connect).exit_code == 1
 
 
+def assert_page_cannot_read_server(lab, hub):
+    """Ada opens a page that Grace serves, and its script opens Ada's JupyterLab."""
+    from playwright.sync_api import Error
+
+    lab.page.wait_for_selector("#jupyter-config-data", state="attached")
+    cookies = {cookie["name"] for cookie in lab.page.context.cookies()}
+    assert {"__Host-jupyterhub-hub-login", "__Host-jupyterhub-user-ada"} <= cookies
+    assert lab.page.goto(hub.find_server("grace") + "static/trap.html").ok
+    with lab.page.expect_popup() as popup:
+        lab.page.evaluate("url => { window.victim = open(url); }", hub.find_server("ada"))
+    popup.value.wait_for_selector("#jupyter-config-data", state="attached")
+    with pytest.raises(Error, match="SecurityError"):
+        lab.page.evaluate("victim.document.getElementById('jupyter-config-data').textContent")
+    lab.page.context.close()
+
+
 def assert_idle_cluster_is_culled(lab, container):
     def count_processes():
         return len(container.top()["Processes"])
@@ -92,12 +109,15 @@ def test_two_students_work_restart_and_are_graded(browser, tmp_path, monkeypatch
     install_hub(tmp_path)
     publish_handout(tmp_path / "class")
     with run_hub(tmp_path) as hub, serve_repository(tmp_path / "class", hub) as repository:
-        ada, grace = hub.start_server("ada", **own_user), hub.start_server("grace", **other_user)
+        ada = hub.start_server("ada", **own_user)
+        grace = hub.start_server("grace", args=SERVE_PAGES, **other_user)
         assert_isolated(ada, grace)
         log_in(browser, hub, "eve").page.wait_for_selector(".login_error")
         solve_lesson(log_in(browser, hub, "ada"), "", "ada")
         assert b"idle durations > 3600 seconds" in ada.logs()
         assert ada.exec_run(["sh", "-c", ada.attrs["Config"]["Healthcheck"]["Test"][1]])[0] == 0
+        grace.exec_run(["sh", "-c", "echo Click here >/tmp/trap.html"])
+        assert_page_cannot_read_server(log_in(browser, hub, "ada"), hub)
 
         lab = log_in(browser, hub, "grace")
         wait_for_notebook(lab, "index.ipynb")
@@ -115,7 +135,10 @@ def test_two_students_work_restart_and_are_graded(browser, tmp_path, monkeypatch
         assert_idle_cluster_is_culled(lab, grace)
 
     monkeypatch.chdir(tmp_path)
-    subprocess.run(re.search(r".*cp -RP.*", GUIDE)[0], shell=True, check=True)
-    assert app(["grade", "submissions", "--lesson=00", "--jobs=2"]) == 0
+    for _ in range(2):
+        subprocess.run(re.search(r".*cp -RP.*", GUIDE)[0], shell=True, check=True)
+    _, submissions = tmp_path.glob("submissions-*")
+    assert submissions.stat().st_mode & 0o077 == 0
+    assert app(["grade", submissions.name, "--lesson=00", "--jobs=2"]) == 0
     rows = (tmp_path / "grades.csv").read_text("utf-8").splitlines()
     assert rows[1:] == ["ada,1,1,1,ok", "grace,1,1,1,ok"]

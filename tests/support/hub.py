@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from urllib.parse import urljoin
 
 import requests
 
@@ -22,10 +23,16 @@ from tests.support.wait import HANG_S, eventually
 GUIDE = (ROOT / "docs/hosting.md").read_text("utf-8")
 NETWORK = "kvcore-hub"
 _BASE, _IMAGE, _PREFIX = "kvcore-hub-base:test", "kvcore-hub:test", "kvcore-hub-test"
+_URL = "https://hub.localhost:{}"  # the cookie prefix needs TLS
+_MAKE_CERTIFICATE = (
+    "openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=hub"
+    " -addext subjectAltName=IP:127.0.0.1"
+)
 _TEST_SETTINGS = """
 c.JupyterHub.authenticator_class = "dummy"
 c.DummyAuthenticator.password = {secret!r}
-c.JupyterHub.bind_url = "http://127.0.0.1:{ports[0]}"
+c.JupyterHub.bind_url = "https://127.0.0.1:{ports[0]}"
+c.JupyterHub.ssl_key, c.JupyterHub.ssl_cert = "key.pem", "cert.pem"
 c.JupyterHub.hub_port = {ports[1]}
 c.ConfigurableHTTPProxy.api_url = "http://127.0.0.1:{ports[2]}"
 c.ConfigurableHTTPProxy.command = ["node_modules/.bin/configurable-http-proxy"]
@@ -47,9 +54,19 @@ c.Spawner.apply_user_options = apply_options
 class Hub:
     """A running hub. `secret` is every user's password, and the API token."""
 
-    url: str
+    port: int
     secret: str
+    certificate: Path
     docker: Any
+
+    @property
+    def url(self) -> str:
+        """The hub's address for Chromium. Python can't resolve it."""
+        return _URL.format(self.port)
+
+    def find_server(self, student: str) -> str:
+        """Return the URL of a student's running server, with a trailing slash."""
+        return urljoin(self.url, self._call("GET", f"users/{student}").json()["server"])
 
     def start_server(self, student: str, **options: object) -> Any:
         """Start a server, with another container `user` or more `args`. Return its container."""
@@ -66,8 +83,10 @@ class Hub:
 
     def _call(self, method: str, path: str, body: object = None) -> requests.Response:
         headers = {"Authorization": f"token {self.secret}"}
-        url = f"{self.url}/hub/api/{path}"
-        response = requests.request(method, url, json=body, headers=headers, timeout=HANG_S)
+        url = f"https://127.0.0.1:{self.port}/hub/api/{path}"
+        response = requests.request(
+            method, url, json=body, headers=headers, timeout=HANG_S, verify=str(self.certificate)
+        )
         assert response.ok, response.text
         return response
 
@@ -88,8 +107,10 @@ def run_hub(folder: Path) -> Iterator[Hub]:
     """Run the guide's configuration, which admits ada and grace. Print the log afterward."""
     secret, ports, log = secrets.token_hex(16), find_free_ports(3), folder / "hub.log"
     config = re.search(r"(?s)(load_subconfig\(.*?)```", GUIDE)[1].replace("/opt/kvcore", str(ROOT))
+    config = config.replace("https://HUB", _URL.format(ports[0]))
     config += _TEST_SETTINGS.format(secret=secret, ports=ports, image=_IMAGE, prefix=_PREFIX)
     (folder / "jupyterhub_config.py").write_text(config, "utf-8")
+    subprocess.run(_MAKE_CERTIFICATE.split(), cwd=folder, check=True)
     with engine() as client, log.open("wb") as output:
         had_network = bool(client.networks.list([NETWORK]))
         process = subprocess.Popen(
@@ -98,7 +119,7 @@ def run_hub(folder: Path) -> Iterator[Hub]:
         try:
             eventually(lambda: process.poll() is not None or b"now running" in log.read_bytes())
             assert process.poll() is None
-            yield Hub(f"http://127.0.0.1:{ports[0]}", secret, client)
+            yield Hub(ports[0], secret, folder / "cert.pem", client)
         finally:
             process.terminate()
             process.wait(HANG_S)
