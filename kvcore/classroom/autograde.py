@@ -45,7 +45,11 @@ _MAX_OUTPUTS = 20
 _IMPORT_SCORING = f"import {scoring.__name__} as _scoring"
 _IMPORT_ERROR = re.compile("ImportError|ModuleNotFoundError|FileNotFoundError")
 # Solutions are in modules such as `a_lock`. The fleet example implements lesson 16's components.
-_SOLUTION_ACCESS = r"right_answers|import_exercise|getsource|examples.fleet|kvcourse.*\b[a-z]_[a-z]"
+_SOLUTION_ACCESS = (
+    r"right_answers|import_exercise|getsource|examples.fleet|kvcourse.*\b[a-z]_[a-z]"
+    # Each of these modules has a class that passes a build.
+    r"|\b(from|import) .*\b(small_raft|kvcore_(store|log|raft))\b|kvcourse.*\breference\b"
+)
 _PER_STUDENT_EXERCISES = ("13b", "13c")
 
 # On Windows, pyzmq warns that it starts a helper thread.

@@ -132,6 +132,8 @@ def test_flags_work_that_did_not_run_or_is_not_the_students():
     submit("pastes", [right_answers("b1b")[0].source])
     lookup = "from kvcore.lab.checks.answers import right_answers as r; exec(r('b1b')[0].source)"
     submit("runs", [lookup])
+    shipped = "from kvcore.jetstream.stream.kvcore_store import KvcoreStore"
+    submit("wraps", [shipped, "def Store(): return KvcoreStore()"])
 
     rows = grade_class()
 
@@ -142,6 +144,7 @@ def test_flags_work_that_did_not_run_or_is_not_the_students():
         "package": ("1", "ok"),
         "pastes": ("1", "b1: uses solutions"),
         "runs": ("1", "b1: uses solutions"),
+        "wraps": ("1", "b1: uses solutions"),
     }
 
 
