@@ -177,9 +177,12 @@ def _may_conflict(old: Path, new: bytes) -> bool:
 
 def _outline_cells(notebook: bytes) -> Iterator[tuple[object, ...]]:
     for cell in json.loads(notebook)["cells"]:
+        # A code cell's metadata is next to its outputs.
+        metadata = cell.get("metadata", {}) if cell["cell_type"] == "code" else {}
         # Students edit the exercises. Without an ID, only its source shows that a cell has moved.
-        needs_source = "exercise" in cell.get("metadata", {}).get("tags", ()) or "id" not in cell
-        yield cell["cell_type"], cell.get("id"), "".join(cell["source"]) if needs_source else ""
+        needs_source = "exercise" in metadata.get("tags", ()) or "id" not in cell
+        source = "".join(cell["source"]) if needs_source else ""
+        yield cell["cell_type"], cell.get("id"), metadata, source
 
 
 def _list_code_files(folder: Path) -> list[str]:

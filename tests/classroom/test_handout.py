@@ -119,9 +119,10 @@ def test_update_names_once_the_notebooks_that_git_may_not_merge(course, handout)
         write(course, {FIRST: edited, ADDED: edited.replace('"id": "a"', f'"id": "{text}"')})
         write(course, {"home_no_ids.ipynb": edited.replace('"id": "a",', "")})
         write(course, {"homework.ipynb": make_notebook(source, "exercise")})
+        write(course, {"home_tags.ipynb": make_notebook(source, text)})
         messages = build_handout(handout, [], course)
     (advice,) = (message for message in messages if "pull again" in message)
-    assert f"updates of {ADDED}, home_no_ids.ipynb, homework.ipynb. Students" in advice
+    assert f"updates of {ADDED}, home_no_ids.ipynb, home_tags.ipynb, homework.ipynb. " in advice
 
 
 @pytest.mark.parametrize(
