@@ -121,7 +121,7 @@ def test_two_students_work_restart_and_are_graded(browser, tmp_path, monkeypatch
 
         lab = log_in(browser, hub, "grace")
         wait_for_notebook(lab, "index.ipynb")
-        link = re.search(r"https://HUB(\S+)", GUIDE)[1]
+        link = re.search(r"https://HUB(/\S+)", GUIDE)[1]
         lab.page.goto(hub.url + link.replace("REPOSITORY", repository))
         solve_lesson(lab, "handout/", "grace")
 
