@@ -8,6 +8,8 @@ from itertools import product
 
 from nats.errors import Error as NatsError
 
+from tests.support.polling import poll
+
 SLOW_S = 4
 HUNG_S = 22  # nats-py notices a silent watch within 20 s
 READERS = 6  # per key, so that some are likely to depend on the lost replica
@@ -38,7 +40,8 @@ class Probes:
     async def start(self):
         """Write the first keys, and start the watches and durable consumers that stay open."""
         for key in sorted(self.keys):
-            await self.kv.put(key, b"v")
+            # nats-server can report a new leader before the client's server has a route to it.
+            await poll(partial(self.kv.put, key, b"v"))
         for key, number in product(("busy", "quiet", "jobs"), range(READERS)):
             self.received[key].append(revisions := [])
             if key == "jobs":
