@@ -262,6 +262,7 @@ def become_leader(member: Member) -> None:
     if needs_noop:
         member.proposed.append(Entry(next_index, state.hard.term, EntryKind.NOOP, b""))
     member.last_contact = dict.fromkeys(others, member.now)
+    member.chunk_timer_start = {}
     member.heartbeat_at = member.now + member.heartbeat_interval
     member.needs_flush = True
 

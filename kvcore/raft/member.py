@@ -75,6 +75,7 @@ class Member:
         "catch_up",
         "chunk",
         "chunk_requests",
+        "chunk_timer_start",
         "commit_history",
         "confirmed_reads",
         "deferred_to",
@@ -136,6 +137,7 @@ class Member:
         self.heartbeat_at = now
         self.last_leader_contact = NEVER
         self.last_contact: dict[str, Nanos] = {}
+        self.chunk_timer_start: dict[str, Nanos] = {}  # by follower; see `snapshot.retry_chunks`
         self.catch_up = CatchUpTarget()
         self.commit_history = CommitHistory()
         self.transfer_until = NEVER
