@@ -18,10 +18,19 @@ The recipes work with any history and any TTL, with or without direct gets, beca
 the bucket's leader, and use a watch only to learn of changes sooner. A read can still be stale: on
 nats-server, a *deposed* leader, which a partition has cut off, answers for up to 20 seconds.
 
-Reads wait out an outage; to limit the wait, use `asyncio.timeout`. Leases are in `fenced_lock.py`.
+Reads wait out an outage, and log a warning for each failed attempt; `asyncio.timeout` limits the
+wait. A missing permission looks like an outage. The recipes need nats-server 2.10 or later, and:
+
+    subscribe  _INBOX.>
+    publish    $KV.<bucket>.>, $JS.API.STREAM.{INFO,MSG.GET,PURGE}.KV_<bucket>,
+               $JS.API.CONSUMER.CREATE.KV_<bucket>, $JS.API.CONSUMER.INFO.KV_<bucket>.*, $JS.FC.>
+
+Through a leaf node, don't read a value above 750 kB or list over 10,000 keys: a reply that exceeds
+`max_payload` (1 MiB by default) disconnects the leaf node from its hub, for all its clients.
 """
 
 import asyncio
+import logging
 import re
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -32,9 +41,8 @@ from typing import Any, NamedTuple
 import nats
 from nats.errors import ConnectionClosedError, Error, OutboundBufferLimitError
 from nats.js import JetStreamContext
-from nats.js.api import RawStreamMsg, StreamInfo
+from nats.js.api import DEFAULT_PREFIX, RawStreamMsg, StreamInfo
 from nats.js.errors import (
-    APIError,
     InvalidBucketNameError,
     InvalidKeyError,
     NoStreamResponseError,
@@ -51,7 +59,7 @@ MAX_LISTED_KEYS = 100_000  # the server's limit for one reply
 
 # The server stores these headers with the entry.
 EXPECTED_REVISION = "Nats-Expected-Last-Subject-Sequence"
-WRITE_ID = "Nats-Msg-Id"
+WRITE_ID = "Write-Id"  # not `Nats-Msg-Id`, whose retries nats-server 2.10 and 2.11 mishandle
 
 # JetStream's error codes.
 NO_MESSAGE = 10037
@@ -60,6 +68,8 @@ NO_LEADER = (10008, 10118)
 UNCOMMITTED_WRITE = (10158, 10164)  # it may be ours, and may still commit or be truncated
 
 NO_ANSWER = (TimeoutError, NoStreamResponseError, ServiceUnavailableError, OutboundBufferLimitError)
+
+logger = logging.getLogger(__name__)
 
 
 class Entry(NamedTuple):
@@ -76,7 +86,7 @@ class OutcomeUnknownError(Exception):
 async def connect(servers: str | list[str], **options: Any) -> nats.NATS:
     """Connect, reconnect after an outage of any length, and leave a frozen server (lesson 10).
 
-    Leaving a frozen server takes up to about 20 seconds, and costs a ping every 5 seconds.
+    Without TLS, it leaves a frozen server within about 20 seconds, by pinging every 5 seconds.
     The first connect also waits forever, even for a wrong address or password. nats-py logs a
     traceback for each failed attempt, unless `options` has an `error_cb`.
 
@@ -93,12 +103,14 @@ async def retry(request: Callable[..., Awaitable[Any]], *args: Any, **options: A
 
     An attempt that timed out may have taken effect, so the request must be safe to repeat.
     """
+    function = getattr(request, "func", request)  # a `partial` has no name of its own
     while True:
         try:
             return await request(*args, **options)
         except Error as error:
             if not _is_temporary(error):
                 raise
+            logger.warning("%s failed: %s", getattr(function, "__name__", "a request"), error)
         await asyncio.sleep(RETRY_SECONDS)
 
 
@@ -111,13 +123,17 @@ def _is_temporary(error: Error) -> bool:
 
 async def read_entry(js: JetStreamContext, bucket: str, key: str) -> Entry:
     """Return the key's latest entry. Unlike `kv.get`, this always asks the leader (lesson 07)."""
+    message = await _read_message(js, bucket, key)
+    return Entry(message.seq, _to_value(message)) if message else Entry(0, None)
+
+
+async def _read_message(js: JetStreamContext, bucket: str, key: str) -> RawStreamMsg | None:
     try:
-        message = await retry(js.get_last_msg, f"KV_{bucket}", _to_subject(bucket, key))
+        return await retry(js.get_last_msg, f"KV_{bucket}", _to_subject(bucket, key))
     except NotFoundError as error:
         if error.err_code != NO_MESSAGE:
             raise  # there is no such bucket
-        return Entry(0, None)
-    return Entry(message.seq, _to_value(message))
+        return None
 
 
 async def compare_and_set(
@@ -130,28 +146,34 @@ async def compare_and_set(
 
     Raises OutcomeUnknownError after `timeout` seconds, or if a reply was lost and the key's next
     entry doesn't show who won. A long history makes that rare, if all writers use compare-and-set.
-    Revision 0 creates the key. Such a write is not sent again after a lost reply, so its outcome
-    is usually unknown if it was not stored. Canceling the call also leaves the outcome unknown.
+    A write at revision 0, for a key without an entry, is not sent again after a lost reply, so its
+    outcome is usually unknown if it was not stored. Canceling also leaves the outcome unknown.
     """
     if not VALID_KEY_RE.fullmatch(key):  # `kv.get` could not read it
         raise InvalidKeyError(key)
+    if revision < 0:
+        raise ValueError(f"revision {revision} is negative")
     subject, write_id = _to_subject(bucket, key), uuid.uuid4().hex
     headers = {EXPECTED_REVISION: f"{revision:d}", WRITE_ID: write_id}
+    # A bare subject would reach the local bucket, even if `js` is for another domain or account.
+    address = subject if js._prefix == DEFAULT_PREFIX else f"{js._prefix}.{subject}"
     may_be_stored = False
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout):
             while True:
                 try:
-                    return (await js.publish(subject, value, headers=headers)).seq
-                except TimeoutError:
-                    may_be_stored = True
-                    if revision == 0:  # if the key expires, a retry would store the value again
-                        break
+                    return (await js.publish(address, value, headers=headers)).seq
                 except Error as error:
-                    if isinstance(error, APIError) and error.err_code == WRONG_REVISION:
+                    code = getattr(error, "err_code", None)
+                    if code == WRONG_REVISION:
                         break
+                    may_be_stored = may_be_stored or isinstance(error, TimeoutError)
                     if not may_be_stored and not _is_temporary(error):
                         raise  # for example, the bucket is full
+                    if code not in UNCOMMITTED_WRITE:  # which is ordinary contention
+                        logger.warning("publish to bucket %s failed: %s", bucket, error)
+                if may_be_stored and revision == 0:
+                    break  # if the key expires, a retry would store the value again
                 await asyncio.sleep(RETRY_SECONDS)
             if not may_be_stored:
                 return None
@@ -231,10 +253,14 @@ async def _poll_states(js: JetStreamContext, bucket: str, key: str) -> AsyncIter
     try:
         while True:
             state = await _read_state(js, bucket, subject)
+            if asyncio.current_task().cancelling():  # on Python 3.11, a request can swallow it
+                raise asyncio.CancelledError
             yield state
             if state is not None and watcher is None:
-                with suppress(Error, TimeoutError, asyncio.InvalidStateError):
+                try:
                     watcher = await kv.watch(key, meta_only=True)
+                except (Error, TimeoutError, asyncio.InvalidStateError) as error:
+                    logger.warning("watch of bucket %s failed: %s", bucket, error)
             if state is None or watcher is None:
                 await asyncio.sleep(POLL_SECONDS)
             else:
@@ -265,7 +291,9 @@ async def _read_state(js: JetStreamContext, bucket: str, subject: str) -> _State
         return _State(info.created, message.seq, _to_value(message))
     except ConnectionClosedError:
         raise
-    except Error:
+    except Error as error:
+        if getattr(error, "err_code", None) != NO_MESSAGE:  # unless the key was just removed
+            logger.warning("get from bucket %s failed: %s", bucket, error)
         return None
 
 
@@ -278,38 +306,44 @@ async def list_keys(js: JetStreamContext, bucket: str) -> list[str]:
     This reads every value, so it is several times slower than `kv.keys()`, even for small ones.
     Raises ValueError if the bucket has 100,000 keys or more.
     """
-    entries = await _read_entries(js, bucket)
-    return [key for key, entry in entries.items() if entry.value is not None]
+    messages = await _read_messages(js, bucket)
+    return [key for key, message in messages.items() if _to_value(message) is not None]
 
 
-async def compact_tombstones(js: JetStreamContext, bucket: str) -> None:
+async def compact_tombstones(js: JetStreamContext, bucket: str, older_than: float = 1800) -> None:
     """Remove deleted keys with their history, and never a live value (lesson 08).
 
-    Writers may continue, but the bucket must not be recreated during the call. Even the newest
-    tombstones are removed, so a plain watch that has not received one will miss that delete.
+    Writers may continue, but the bucket must not be recreated during the call. A deleted key stays
+    for `older_than` seconds: a mirror or a plain watch that lags longer keeps its value forever.
 
     Don't compact a bucket with one replica: after a crash, nats-server 2.15.2 can bring back old
     values of keys that no longer have a tombstone (its issue 8505).
 
     This has the cost and the limit of `list_keys`, and takes one more request per tombstone.
     """
-    for key, entry in (await _read_entries(js, bucket)).items():
-        if entry.revision != 0 and entry.value is None:
+    messages = await _read_messages(js, bucket)
+    now = await retry(_read_server_time, js, bucket)  # the client's clock may be wrong
+    for last in messages.values():
+        if _to_value(last) is None and (now - last.time).total_seconds() >= older_than:
             # Purge only up to the tombstone, so that a newer value survives.
-            subject = _to_subject(bucket, key)
-            await retry(js.purge_stream, f"KV_{bucket}", seq=entry.revision + 1, subject=subject)
+            await retry(js.purge_stream, f"KV_{bucket}", seq=last.seq + 1, subject=last.subject)
 
 
-async def _read_entries(js: JetStreamContext, bucket: str) -> dict[str, Entry]:
+async def _read_server_time(js: JetStreamContext, bucket: str) -> datetime:
+    reply = await js._api_request(f"{js._prefix}.STREAM.INFO.KV_{bucket}")
+    return datetime.fromisoformat(reply["ts"])  # `js.stream_info` drops this field
+
+
+async def _read_messages(js: JetStreamContext, bucket: str) -> dict[str, RawStreamMsg]:
     info = await retry(_request_info, js, bucket, ">")
     keys = sorted(subject.removeprefix(f"$KV.{bucket}.") for subject in info.state.subjects or ())
     if len(keys) >= MAX_LISTED_KEYS:
         raise ValueError(f"bucket {bucket!r} has too many keys to list in one request")
-    entries = []
+    messages = []
     for start in range(0, len(keys), CONCURRENT_READS):
         batch = keys[start : start + CONCURRENT_READS]
-        entries += await asyncio.gather(*(read_entry(js, bucket, key) for key in batch))
-    return dict(zip(keys, entries, strict=True))
+        messages += await asyncio.gather(*(_read_message(js, bucket, key) for key in batch))
+    return {key: message for key, message in zip(keys, messages, strict=True) if message}
 
 
 async def _request_info(js: JetStreamContext, bucket: str, subjects: str) -> StreamInfo:
@@ -331,6 +365,7 @@ def _to_subject(bucket: str, key: str) -> str:
 
 def _to_value(message: RawStreamMsg) -> bytes | None:
     headers = message.headers or {}
-    if "KV-Operation" in headers or "Nats-Marker-Reason" in headers:  # a tombstone or a marker
+    is_marker = "Nats-Marker-Reason" in headers and not message.data
+    if is_marker or headers.get("KV-Operation") in ("DEL", "PURGE"):
         return None
     return message.data or b""

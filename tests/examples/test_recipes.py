@@ -7,7 +7,9 @@ again. Once any partition has healed, it checks the outcome.
 
 import asyncio
 import itertools
+import json
 import math
+import re
 from collections import Counter
 from contextlib import AsyncExitStack, aclosing, suppress
 from functools import partial
@@ -26,12 +28,14 @@ from nats.js.errors import (
 
 from course.examples import recipes
 from kvcore.cluster import run_isolated
+from kvcore.cluster.programs import free_ports
 from kvcore.lab import Cluster
 from kvcourse.exercises.lesson06_partitions.b_idempotent_retry import (
     store_once_read_after_rejection,
 )
 from tests.support.polling import poll
 from tests.support.seeds import seeds
+from tests.support.servers import running
 from tests.support.wait import HANG_S
 
 TTL = 30
@@ -278,7 +282,7 @@ async def check_list_keys(case):
 
 
 async def check_compact_tombstones(case):
-    call = await start_listing(case, case.version.compact_tombstones)
+    call = await start_listing(case, partial(case.version.compact_tombstones, older_than=0))
     yield
     yield
     async with case.limit():
@@ -404,7 +408,7 @@ NAIVE = [
     ("list_keys", lambda js, bucket: js.kv.keys(), "long-history", "reconnect", "listed"),
     (
         "compact_tombstones",
-        lambda js, bucket: js.kv.purge_deletes(0),
+        lambda js, bucket, older_than: js.kv.purge_deletes(older_than),
         "default",
         "reconnect",
         "left",
@@ -433,7 +437,7 @@ def run_with_bucket(scenario, **settings):
     run_simulated(main)
 
 
-def test_follow_waits_for_a_key_and_learns_of_it_from_the_watch():
+def test_follow_waits_for_a_key_and_learns_of_it_from_the_watch(caplog):
     async def scenario(cluster, js, kv):
         async with aclosing(recipes.follow(js, "b", "k")) as values:
             assert await anext(values) is None
@@ -442,6 +446,23 @@ def test_follow_waits_for_a_key_and_learns_of_it_from_the_watch():
             await kv.put("k", b"")
             assert await asyncio.wait_for(change, 0.1) == b""
         assert len(js._nc._subs) == 1, "only the subscription for replies remains"
+
+    run_with_bucket(scenario)
+    assert not caplog.messages
+
+
+def test_follow_stops_although_a_request_swallows_its_cancellation():
+    async def scenario(cluster, js, kv):
+        async def swallow_cancellation(*_args, **_options):  # like `wait_for` on Python 3.11
+            following.cancel()
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(0)
+            return info
+
+        info, js.stream_info = await js.stream_info("KV_b"), swallow_cancellation
+        following = asyncio.ensure_future(anext(recipes.follow(js, "b", "k")))
+        await asyncio.wait([following])
+        assert following.cancelled()
 
     run_with_bucket(scenario)
 
@@ -484,7 +505,7 @@ def test_listing_ignores_a_replica_without_a_leader():
     run_with_bucket(scenario, replicas=3)
 
 
-def test_compare_and_set_waits_for_an_uncommitted_write():
+def test_compare_and_set_waits_for_an_uncommitted_write(caplog):
     async def scenario(cluster, js, kv):
         await cluster.move_leader("b", "n1")
         await cluster.slow_links("n1", 0.5)
@@ -492,6 +513,7 @@ def test_compare_and_set_waits_for_an_uncommitted_write():
         assert await asyncio.gather(*calls) == [1, None]
 
     run_with_bucket(scenario, replicas=3)
+    assert not caplog.messages
 
 
 def test_follow_goes_back_with_a_memory_bucket_that_has_lost_its_data():
@@ -505,6 +527,24 @@ def test_follow_goes_back_with_a_memory_bucket_that_has_lost_its_data():
     run_with_bucket(scenario, storage=StorageType.MEMORY)
 
 
+def test_compaction_keeps_young_tombstones_and_live_values():
+    async def scenario(cluster, js, kv):
+        cluster.simulation.set_clock("n1", -3600)  # by the client's clock, every entry is old
+        await cluster.move_leader("b", "n1")
+        await kv.purge("old")
+        await js.publish("$KV.b.expired", headers={"Nats-Marker-Reason": "MaxAge"})
+        await asyncio.sleep(20)
+        await kv.delete("young")
+        await js.publish("$KV.b.put", b"1", headers={"KV-Operation": "PUT"})
+        await js.publish("$KV.b.copied", b"1", headers={"Nats-Marker-Reason": "MaxAge"})
+        for options, tombstones in (({}, 3), ({"older_than": 10}, 1), ({"older_than": 0}, 0)):
+            await recipes.compact_tombstones(js, "b", **options)
+            assert (await kv.status()).values == 2 + tombstones
+        assert await recipes.list_keys(js, "b") == ["copied", "put"]
+
+    run_with_bucket(scenario, replicas=3)
+
+
 def test_errors_that_a_retry_cannot_fix_are_raised():
     async def scenario(cluster, js, kv):
         for call, error in (
@@ -516,6 +556,7 @@ def test_errors_that_a_retry_cannot_fix_are_raised():
             (recipes.compare_and_set(js, "b", "user:1", b"", 0), InvalidKeyError),
             (recipes.compare_and_set(js, "b.x", "k", b"", 0), InvalidBucketNameError),
             (recipes.compare_and_set(js, "b", "k", b"", None), TypeError),
+            (recipes.compare_and_set(js, "b", "k", b"", -1), ValueError),
             (recipes.compare_and_set(js, "b", "k", bytes(2000), 0), ServiceUnavailableError),
             (recipes.compare_and_set(js, "typo", "k", b"", 0), recipes.OutcomeUnknownError),
         ):
@@ -523,3 +564,92 @@ def test_errors_that_a_retry_cannot_fix_are_raised():
                 await call
 
     run_with_bucket(scenario, max_bytes=1000)
+
+
+# Deployments that only nats-server has.
+
+
+async def use_each_recipe(js, kv):
+    """Run the recipes on the empty bucket "b". `kv` reaches it without them."""
+    async with aclosing(recipes.follow(js, "b", "k")) as values:
+        assert await anext(values) is None
+        assert await recipes.compare_and_set(js, "b", "k", b"1", 0) == 1
+        assert await recipes.compare_and_set(js, "b", "k", b"2", 0) is None
+        assert (await kv.get("k")).value == await anext(values) == b"1"
+    await kv.delete("deleted")
+    await recipes.compact_tombstones(js, "b", older_than=0)
+    assert await recipes.read_entry(js, "b", "deleted") == (0, None)
+    assert await recipes.list_keys(js, "b") == ["k"]
+
+
+@pytest.mark.nats
+def test_recipes_use_the_bucket_of_their_domain():
+    async def main():
+        async with await nats.connect(leaf.url) as nc, asyncio.timeout(HANG_S):
+            local, js = (
+                await nc.jetstream().create_key_value(bucket="b"),
+                nc.jetstream(domain="hub"),
+            )
+            await use_each_recipe(js, await poll(partial(js.create_key_value, bucket="b")))
+            assert (await local.status()).values == 0
+
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    hub_config = f'jetstream {{ domain: hub }}, leafnodes {{ listen: "{address}" }}'
+    leaf_config = (
+        f'jetstream {{ domain: eu }}, leafnodes {{ remotes: [{{ url: "nats://{address}" }}] }}'
+    )
+    with (
+        running("nats-server", config=hub_config, name="hub"),
+        running("nats-server", config=leaf_config, name="leaf") as leaf,
+    ):
+        asyncio.run(main())
+
+
+def read_documented_permissions():
+    """Return the subjects that the module's docstring allows a user to publish to."""
+    subjects = []
+    for pattern in re.findall(r"\$\S*[^\s,]", recipes.__doc__.replace("<bucket>", "b")):
+        start, names, end = re.fullmatch(r"([^{]*)\{?([^}]*)\}?(.*)", pattern).groups()
+        subjects += [start + name + end for name in names.split(",")]
+    return subjects
+
+
+@pytest.mark.nats
+def test_documented_permissions_suffice_and_a_missing_one_is_logged(caplog):
+    async def expect_warning(call, request):
+        caplog.clear()
+        task = asyncio.ensure_future(call)
+        await poll(AsyncMock(return_value=caplog), lambda _: f"{request} failed" in caplog.text)
+        task.cancel()
+        assert "secret" not in caplog.text
+
+    async def main():
+        async with AsyncExitStack() as cleanup, asyncio.timeout(HANG_S):
+            clients = {}
+            for user in allowed:
+                options = {"user": user, "password": "secret", "error_cb": ignore_error}
+                clients[user] = await recipes.connect(server.url, **options)
+                cleanup.push_async_callback(clients[user].close)
+            kv = await clients["admin"].jetstream().create_key_value(bucket="b")
+            await use_each_recipe(clients["app"].jetstream(), kv)
+            assert not caplog.messages
+            js = clients["guest"].jetstream(timeout=0.1)
+            await expect_warning(recipes.read_entry(js, "b", "k"), "get_last_msg")
+            await expect_warning(recipes.retry(partial(js.publish, "x", b"secret")), "publish")
+            await expect_warning(recipes.compare_and_set(js, "b", "k", b"secret", 1), "to bucket b")
+            await expect_warning(anext(recipes.follow(js, "b", "k")), "get from bucket b")
+            values = recipes.follow(js, "b", "missing")
+            await anext(values)
+            await expect_warning(anext(values), "watch of bucket b")
+
+    allowed = {"admin": ">", "app": read_documented_permissions(), "guest": "$JS.API.STREAM.INFO.*"}
+    users = [
+        {
+            "user": user,
+            "password": "secret",
+            "permissions": {"publish": to, "subscribe": "_INBOX.>"},
+        }
+        for user, to in allowed.items()
+    ]
+    with running("nats-server", config=json.dumps({"authorization": {"users": users}})) as server:
+        asyncio.run(main())
