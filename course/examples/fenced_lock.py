@@ -5,6 +5,13 @@ expires if its holder is only paused, and then two workers believe that they hol
 prevent that. Instead, the protected resource rejects the former holder, which it recognizes by an
 outdated fencing token: the revision at which that worker created the key.
 
+This lock doesn't renew its lease, and doesn't stop a holder whose lease has expired. If the work
+outlasts the TTL, the counter stays correct, but competing workers keep fencing each other out, and
+may never write. Choose a TTL well above the time that the work takes.
+
+For a bucket in another JetStream domain or account, use nats-py 2.17 or later. Earlier versions
+write to the local bucket of that name.
+
 In the kvcore repository, `tests/examples/test_fenced_lock.py` runs this file under simulated faults.
 """
 
@@ -12,15 +19,24 @@ import asyncio
 import logging
 import random
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 
 import nats
-import nats.errors
+from nats.errors import Error, NoRespondersError, OutboundBufferLimitError
 from nats.js.api import KeyValueConfig, StorageType
+from nats.js.errors import (
+    APIError,
+    KeyNotFoundError,
+    KeyWrongLastSequenceError,
+    NoStreamResponseError,
+)
 from nats.js.kv import KeyValue
 
 # Revisions must never repeat, so the bucket has to survive server restarts.
 BUCKET = KeyValueConfig("locks", ttl=5, replicas=3, storage=StorageType.FILE)
+
+NO_ANSWER = (TimeoutError, NoRespondersError, NoStreamResponseError, OutboundBufferLimitError)
+WRONG_REVISION = (10071, 10164)  # JetStream's error codes
 
 logger = logging.getLogger(__name__)
 
@@ -56,9 +72,13 @@ class FencedCounter:
 async def acquire(kv: KeyValue, key: str) -> int:
     """Wait for the lock, and return its fencing token."""
     while True:
-        # After a timeout the key may be ours, but its revision is unknown, so let it expire.
-        with suppress(nats.errors.Error):
+        try:
             return await kv.create(key, b"")
+        except (KeyWrongLastSequenceError, KeyNotFoundError):
+            pass  # the lock is held, or has only just expired
+        except (APIError, *NO_ANSWER) as error:
+            # After a timeout the key may be ours, but its revision is unknown, so let it expire.
+            logger.warning("acquiring the lock failed: %s", error)
         await asyncio.sleep(random.uniform(0.5, 1.5))  # poll: expiry does not notify watchers
 
 
@@ -69,8 +89,11 @@ async def hold_lock(kv: KeyValue, key: str) -> AsyncIterator[int]:
     try:
         yield token
     finally:
-        with suppress(nats.errors.Error):  # if the release fails, the key expires
+        try:
             await kv.delete(key, last=token)  # never deletes a later holder's key
+        except Error as error:  # the key expires anyway
+            if getattr(error, "err_code", None) not in WRONG_REVISION:
+                logger.warning("releasing the lock failed: %s", error)
 
 
 async def run_worker(counter: FencedCounter) -> None:

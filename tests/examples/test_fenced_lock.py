@@ -4,8 +4,10 @@ import asyncio
 from functools import partial
 
 import pytest
+from nats.js.errors import InvalidKeyError
 
-from course.examples.fenced_lock import BUCKET, FencedCounter, run_worker
+from course.examples.fenced_lock import BUCKET, FencedCounter, acquire, hold_lock, run_worker
+from kvcore.cluster import run_isolated
 from kvcore.testing import find_failure, simulate
 from tests.support.seeds import seeds
 
@@ -39,3 +41,20 @@ def test_fencing_prevents_the_update_that_an_unfenced_lock_loses():
     failure = find_failure(unfenced, seeds=20, shrink_runs=0)
     assert str(failure.error) == "lost update"
     assert find_failure(count_under_faults, [failure.seed], faults=failure.schedule) is None
+
+
+def test_lock_reports_mistakes_but_not_contention(caplog):
+    async def scenario(cluster):
+        js = (await cluster.connect()).jetstream()
+        kv = await js.create_key_value(BUCKET)
+        with pytest.raises(InvalidKeyError):
+            await acquire(kv, "job:1")
+        async with hold_lock(kv, "job") as token:
+            assert await acquire(kv, "job") > token  # once the lease has expired
+        assert not caplog.messages
+        async with hold_lock(kv, "job"):
+            await js.delete_key_value(BUCKET.bucket)
+        await asyncio.wait([asyncio.create_task(acquire(kv, "job"))], timeout=5)
+        assert {text.split()[0] for text in caplog.messages} == {"releasing", "acquiring"}
+
+    run_isolated(scenario, seed=1, servers=3)

@@ -8,16 +8,34 @@ when the bucket is recreated.
 
 import asyncio
 import json
+import logging
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import nats
 from nats.errors import Error
+from nats.js.errors import KeyNotFoundError
 from nats.js.kv import KeyValue
 from release import BUCKET, BUILT_IN, KEY, Release, parse_release, validate_release
 
 POLL_SECONDS = 1.0
+
+logger = logging.getLogger(__name__)
+
+
+@contextmanager
+def log_failure(request: str, *fatal: type[Error]) -> Iterator[None]:
+    """Log an error and continue, unless it is `fatal`. A missing permission looks like an outage."""
+    try:
+        yield
+    except fatal:
+        raise
+    except KeyNotFoundError:
+        pass  # there is no release yet
+    except (Error, OSError) as error:  # `TimeoutError` is an `OSError`, and has no text
+        logger.warning("%s failed: %s", request, str(error) or "timeout")
 
 
 class ConfigClient:
@@ -47,12 +65,14 @@ class ConfigClient:
         """Poll the bucket for new releases until canceled."""
         js = connection.jetstream(timeout=POLL_SECONDS)
         while True:
-            with suppress(Error):
+            with log_failure("reading the release"):
                 kv = await js.key_value(BUCKET)
                 bucket = (await kv.status()).stream_info
                 entry = await kv.get(KEY)
                 if entry.revision <= bucket.state.last_seq:  # else possibly a deleted bucket's
                     self._apply_entry(entry, str(bucket.created))
+            if asyncio.current_task().cancelling():  # on Python 3.11, a request can swallow it
+                raise asyncio.CancelledError
             await asyncio.sleep(POLL_SECONDS)
 
     def _apply_entry(self, entry: KeyValue.Entry, bucket: str) -> None:
@@ -64,7 +84,7 @@ class ConfigClient:
             return
         self.release, self.revision, self._confirmed_at = release, entry.revision, time.time()
         self._bucket_created = bucket
-        with suppress(OSError):  # a full disk must not stop the service
+        with log_failure("saving the cache file"):  # a full disk must not stop the service
             self._save()
 
     def _save(self) -> None:

@@ -20,7 +20,7 @@ from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
-from nats.errors import Error
+from client import log_failure
 from nats.js.errors import BucketNotFoundError
 from release import BUCKET, BUILT_IN, KEY, parse_release
 from rollout import Monitor, publish, roll_back, rollout
@@ -112,7 +112,7 @@ class DemoFleet:
     async def _track_releases(self) -> None:
         revision, before = 0, b""
         while True:
-            with suppress(Error):
+            with log_failure("reading the release"):
                 entry = await self.kv.get(KEY)
                 if entry.revision != revision:
                     self.events[time.monotonic()] = describe_release(entry.value, before)

@@ -10,16 +10,17 @@ services would keep their cached release.
 import argparse
 import asyncio
 import json
+import logging
 import os
 import time
 import uuid
-from contextlib import suppress
 from dataclasses import dataclass
 from getpass import getuser
 
 import nats
-from nats.errors import Error
-from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
+from client import log_failure
+from nats.errors import ConnectionClosedError, Error, MaxPayloadError
+from nats.js.errors import BadRequestError, KeyNotFoundError, KeyWrongLastSequenceError, NoKeysError
 from nats.js.kv import KeyValue
 from release import BUCKET, BUILT_IN, KEY, Config, Release, parse_release, validate_release
 
@@ -29,6 +30,8 @@ STAGE_TIMEOUT_SECONDS = 15.0  # a stage that takes longer is rolled back
 SILENCE_SECONDS = 2.0  # a service that has not reported for this long is presumed down
 RETRY_SECONDS = 0.5
 HISTORY_TIMEOUT_SECONDS = 5.0
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +92,8 @@ async def read_history(kv: KeyValue) -> list[KeyValue.Entry]:
     async with asyncio.timeout(HISTORY_TIMEOUT_SECONDS):
         try:
             return await kv.history(KEY)
+        except NoKeysError:  # nats-py can raise this for an existing key too
+            return []
         except asyncio.InvalidStateError as error:  # nats-py's watch took too long to start
             raise TimeoutError from error
 
@@ -111,7 +116,7 @@ async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
     Retries until the outcome is known. A rejection settles nothing until an entry follows
     `revision`, because nats-server also rejects an update while another write is uncommitted.
     To recognize its own write, this function needs unique releases, and a history long enough to
-    retain that entry. Raises ValueError for an invalid release.
+    retain that entry. Raises ValueError for an invalid release, and errors that no retry can fix.
     """
     if errors := validate_release(release):
         raise ValueError("; ".join(errors))
@@ -121,26 +126,30 @@ async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
         try:
             return await kv.update(KEY, value, last=revision)
         except KeyWrongLastSequenceError:
-            with suppress(Error, TimeoutError):
+            with log_failure("reading the history", ConnectionClosedError):
                 history = await read_history(kv)
                 if newer := [entry for entry in history if entry.revision > revision]:
                     return newer[0].revision if newer[0].value == value else None
-                if not may_be_stored and await read_revision(kv) < revision:
-                    return None  # the bucket may have been recreated
-        except Error:
+                if await read_revision(kv) < revision:  # the bucket may have been recreated
+                    if not may_be_stored:
+                        return None
+                    logger.warning("updating the release failed: revision %d is gone", revision)
+        except (BadRequestError, ConnectionClosedError, MaxPayloadError):
+            raise
+        except Error as error:
             may_be_stored = True
+            logger.warning("updating the release failed: %s", error)
         await asyncio.sleep(RETRY_SECONDS)
 
 
 async def fetch_latest(kv: KeyValue) -> tuple[Release, int]:
     """Return the latest valid release and the key's revision. Retry until both are known."""
     while True:
-        # Error includes NoKeysError, which nats-py can raise for an existing key.
-        with suppress(Error, TimeoutError):
+        with log_failure("reading the release and its history", ConnectionClosedError):
             if not (revision := await read_revision(kv)):
                 return BUILT_IN, 0
             history = await read_history(kv)
-            if history[-1].revision >= revision:  # otherwise, the history is stale
+            if history and history[-1].revision >= revision:  # otherwise, the history is stale
                 valid = [release for entry in history if (release := parse_release(entry.value))]
                 return valid[-1] if valid else BUILT_IN, history[-1].revision
         await asyncio.sleep(RETRY_SECONDS)
