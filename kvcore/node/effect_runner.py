@@ -101,7 +101,7 @@ class EffectRunner:
         """Return whether `Synced`, and with it the ack, must wait for an fsync."""
         if self._policy == "always":
             return True
-        if effects.must_sync and self._has_disk:  # a vote, or a new bucket
+        if effects.must_sync and self._has_disk:  # a vote, a new bucket or a full disk
             return True
         # Confirming this write would also confirm an earlier one that still waits.
         return self._syncing_ticket > self._confirmed_ticket

@@ -352,7 +352,9 @@ class Node:
             engine: batch for engine, store in self.stores.items() if (batch := store.take())
         }
         peers, unlinks = self.routes.drain()
-        must_sync, stalled = self.groups.must_sync, tuple(self.broker.stalled.waiting)
+        # On a full disk, writes queue in memory. Confirming them would let that queue keep growing.
+        must_sync = self.groups.must_sync or self.disk.level == "full"
+        stalled = tuple(self.broker.stalled.waiting)
         return Effects(writes, closes, batches, sync, peers, unlinks, must_sync, stalled)
 
     def deadline(self) -> Nanos | None:

@@ -60,10 +60,18 @@ async def assert_all_serve(clients):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "row",  # the faults of the leader and of its two followers
-    ["- full -", "- crash -", "- pause -", "hung - -", "- full crash", "full full full"],
+    ("row", "sync"),  # a row has the faults of the leader and of its two followers
+    [
+        ("- full -", "always"),
+        ("- crash -", "always"),
+        ("- pause -", "always"),
+        ("hung - -", "always"),
+        ("- full crash", "always"),
+        ("full full full", "always"),
+        ("- - full", "interval"),
+    ],
 )
-def test_no_server_grows_while_a_fault_lasts(row, monkeypatch):
+def test_no_server_grows_while_a_fault_lasts(row, sync, monkeypatch):
     async def scenario():
         clients = {name: await simulation.connect(servers=[url]) for name, url in urls.items()}
         await clients["n1"].jetstream().create_key_value(bucket="b", replicas=3, direct=True)
@@ -89,6 +97,6 @@ def test_no_server_grows_while_a_fault_lasts(row, monkeypatch):
         assert len({view.applied for view in simulation.views("KV_b")}) == 1
 
     set_thresholds(THRESHOLDS, monkeypatch.setattr)
-    with Simulation(3, seed=1) as simulation:
+    with Simulation(3, seed=1, sync=sync) as simulation:
         urls = dict(zip(simulation.hosts, simulation.urls, strict=True))
         simulation.run(scenario())
