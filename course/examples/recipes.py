@@ -19,11 +19,12 @@ the bucket's leader, and use a watch only to learn of changes sooner. A read can
 nats-server, a *deposed* leader, which a partition has cut off, answers for up to 20 seconds.
 
 Reads wait out an outage, and log a warning for each failed attempt; `asyncio.timeout` limits the
-wait. A missing permission looks like an outage. The recipes need nats-server 2.10 or later, and:
+wait. A missing permission looks like an outage. The recipes need nats-server 2.10 or later. For the
+bucket `shop`, the user must be allowed to subscribe to `_INBOX.>`, and to publish to:
 
-    subscribe  _INBOX.>
-    publish    $KV.<bucket>.>, $JS.API.STREAM.{INFO,MSG.GET,PURGE}.KV_<bucket>,
-               $JS.API.CONSUMER.CREATE.KV_<bucket>, $JS.API.CONSUMER.INFO.KV_<bucket>.*, $JS.FC.>
+    $KV.shop.>, $JS.FC.>, $JS.API.CONSUMER.CREATE.KV_shop, $JS.API.CONSUMER.INFO.KV_shop.*,
+    $JS.API.STREAM.INFO.KV_shop, $JS.API.STREAM.MSG.GET.KV_shop,
+    $JS.API.STREAM.CREATE.KV_shop (to create it), $JS.API.STREAM.PURGE.KV_shop (to compact it)
 
 Through a leaf node, don't read a value above 750 kB or list over 10,000 keys: a reply that exceeds
 `max_payload` (1 MiB by default) disconnects the leaf node from its hub, for all its clients.
@@ -248,14 +249,16 @@ class _State(NamedTuple):
 async def _poll_states(js: JetStreamContext, bucket: str, key: str) -> AsyncIterator[_State | None]:
     """Read the key whenever it may have changed. Yield None for a read that fails."""
     subject = _to_subject(bucket, key)
+    cancellations = asyncio.current_task().cancelling()
     kv = await retry(js.key_value, bucket)
     watcher = None
     try:
         while True:
             state = await _read_state(js, bucket, subject)
-            if asyncio.current_task().cancelling():  # on Python 3.11, a request can swallow it
-                raise asyncio.CancelledError
+            if asyncio.current_task().cancelling() > cancellations:
+                raise asyncio.CancelledError  # on Python 3.11, a request can swallow it
             yield state
+            cancellations = asyncio.current_task().cancelling()  # the caller may have handled one
             if state is not None and watcher is None:
                 try:
                     watcher = await kv.watch(key, meta_only=True)
@@ -313,8 +316,8 @@ async def list_keys(js: JetStreamContext, bucket: str) -> list[str]:
 async def compact_tombstones(js: JetStreamContext, bucket: str, older_than: float = 1800) -> None:
     """Remove deleted keys with their history, and never a live value (lesson 08).
 
-    Writers may continue, but the bucket must not be recreated during the call. A deleted key stays
-    for `older_than` seconds: a mirror or a plain watch that lags longer keeps its value forever.
+    Writers may continue, but the bucket must not be recreated during the call. Tombstones younger
+    than `older_than` seconds stay. A mirror or a plain watch that lags by more misses the delete.
 
     Don't compact a bucket with one replica: after a crash, nats-server 2.15.2 can bring back old
     values of keys that no longer have a tombstone (its issue 8505).
@@ -322,16 +325,13 @@ async def compact_tombstones(js: JetStreamContext, bucket: str, older_than: floa
     This has the cost and the limit of `list_keys`, and takes one more request per tombstone.
     """
     messages = await _read_messages(js, bucket)
-    now = await retry(_read_server_time, js, bucket)  # the client's clock may be wrong
+    # The client's clock may be wrong. `js.stream_info` drops the server's time from this reply.
+    reply = await retry(js._api_request, f"{js._prefix}.STREAM.INFO.KV_{bucket}")
+    now = datetime.fromisoformat(reply["ts"])
     for last in messages.values():
         if _to_value(last) is None and (now - last.time).total_seconds() >= older_than:
             # Purge only up to the tombstone, so that a newer value survives.
             await retry(js.purge_stream, f"KV_{bucket}", seq=last.seq + 1, subject=last.subject)
-
-
-async def _read_server_time(js: JetStreamContext, bucket: str) -> datetime:
-    reply = await js._api_request(f"{js._prefix}.STREAM.INFO.KV_{bucket}")
-    return datetime.fromisoformat(reply["ts"])  # `js.stream_info` drops this field
 
 
 async def _read_messages(js: JetStreamContext, bucket: str) -> dict[str, RawStreamMsg]:

@@ -463,6 +463,11 @@ def test_follow_stops_although_a_request_swallows_its_cancellation():
         following = asyncio.ensure_future(anext(recipes.follow(js, "b", "k")))
         await asyncio.wait([following])
         assert following.cancelled()
+        following = asyncio.current_task()
+        await swallow_cancellation()  # an earlier cancellation doesn't count
+        del js.stream_info
+        async with aclosing(recipes.follow(js, "b", "k")) as values:
+            assert await anext(values) is None
 
     run_with_bucket(scenario)
 
@@ -605,15 +610,6 @@ def test_recipes_use_the_bucket_of_their_domain():
         asyncio.run(main())
 
 
-def read_documented_permissions():
-    """Return the subjects that the module's docstring allows a user to publish to."""
-    subjects = []
-    for pattern in re.findall(r"\$\S*[^\s,]", recipes.__doc__.replace("<bucket>", "b")):
-        start, names, end = re.fullmatch(r"([^{]*)\{?([^}]*)\}?(.*)", pattern).groups()
-        subjects += [start + name + end for name in names.split(",")]
-    return subjects
-
-
 @pytest.mark.nats
 def test_documented_permissions_suffice_and_a_missing_one_is_logged(caplog):
     async def expect_warning(call, request):
@@ -630,8 +626,8 @@ def test_documented_permissions_suffice_and_a_missing_one_is_logged(caplog):
                 options = {"user": user, "password": "secret", "error_cb": ignore_error}
                 clients[user] = await recipes.connect(server.url, **options)
                 cleanup.push_async_callback(clients[user].close)
-            kv = await clients["admin"].jetstream().create_key_value(bucket="b")
-            await use_each_recipe(clients["app"].jetstream(), kv)
+            js = clients["app"].jetstream()
+            await use_each_recipe(js, await js.create_key_value(bucket="b"))
             assert not caplog.messages
             js = clients["guest"].jetstream(timeout=0.1)
             await expect_warning(recipes.read_entry(js, "b", "k"), "get_last_msg")
@@ -642,7 +638,8 @@ def test_documented_permissions_suffice_and_a_missing_one_is_logged(caplog):
             await anext(values)
             await expect_warning(anext(values), "watch of bucket b")
 
-    allowed = {"admin": ">", "app": read_documented_permissions(), "guest": "$JS.API.STREAM.INFO.*"}
+    documented = re.findall(r"\$[^\s,]+", recipes.__doc__.replace("shop", "b"))
+    allowed = {"app": documented, "guest": "$JS.API.STREAM.INFO.*"}
     users = [
         {
             "user": user,

@@ -64,6 +64,7 @@ class ConfigClient:
     async def follow(self, connection: nats.NATS) -> None:
         """Poll the bucket for new releases until canceled."""
         js = connection.jetstream(timeout=POLL_SECONDS)
+        cancellations = asyncio.current_task().cancelling()
         while True:
             with log_failure("reading the release"):
                 kv = await js.key_value(BUCKET)
@@ -71,8 +72,8 @@ class ConfigClient:
                 entry = await kv.get(KEY)
                 if entry.revision <= bucket.state.last_seq:  # else possibly a deleted bucket's
                     self._apply_entry(entry, str(bucket.created))
-            if asyncio.current_task().cancelling():  # on Python 3.11, a request can swallow it
-                raise asyncio.CancelledError
+            if asyncio.current_task().cancelling() > cancellations:
+                raise asyncio.CancelledError  # on Python 3.11, a request can swallow it
             await asyncio.sleep(POLL_SECONDS)
 
     def _apply_entry(self, entry: KeyValue.Entry, bucket: str) -> None:

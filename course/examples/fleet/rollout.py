@@ -116,10 +116,13 @@ async def publish(kv: KeyValue, release: Release, revision: int) -> int | None:
     Retries until the outcome is known. A rejection settles nothing until an entry follows
     `revision`, because nats-server also rejects an update while another write is uncommitted.
     To recognize its own write, this function needs unique releases, and a history long enough to
-    retain that entry. Raises ValueError for an invalid release, and errors that no retry can fix.
+    retain that entry. Raises ValueError for invalid arguments. An error that no retry can fix is
+    raised too.
     """
     if errors := validate_release(release):
         raise ValueError("; ".join(errors))
+    if revision < 0:
+        raise ValueError(f"revision {revision} is negative")
     value = json.dumps(release).encode()
     may_be_stored = False
     while True:
