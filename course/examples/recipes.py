@@ -147,8 +147,8 @@ async def compare_and_set(
 
     Raises OutcomeUnknownError after `timeout` seconds, or if a reply was lost and the key's next
     entry doesn't show who won. A long history makes that rare, if all writers use compare-and-set.
-    A write at revision 0, for a key without an entry, is not sent again after a lost reply, so its
-    outcome is usually unknown if it was not stored. Canceling also leaves the outcome unknown.
+    Revision 0 creates a key that has no entry. Such a write is not resent after a lost reply, so
+    its outcome is usually unknown if it was not stored. Canceling also leaves the outcome unknown.
     """
     if not VALID_KEY_RE.fullmatch(key):  # `kv.get` could not read it
         raise InvalidKeyError(key)
@@ -171,7 +171,7 @@ async def compare_and_set(
                     may_be_stored = may_be_stored or isinstance(error, TimeoutError)
                     if not may_be_stored and not _is_temporary(error):
                         raise  # for example, the bucket is full
-                    if code not in UNCOMMITTED_WRITE:  # which is ordinary contention
+                    if code not in UNCOMMITTED_WRITE:  # don't log ordinary contention
                         logger.warning("publish to bucket %s failed: %s", bucket, error)
                 if may_be_stored and revision == 0:
                     break  # if the key expires, a retry would store the value again
@@ -256,7 +256,7 @@ async def _poll_states(js: JetStreamContext, bucket: str, key: str) -> AsyncIter
         while True:
             state = await _read_state(js, bucket, subject)
             if asyncio.current_task().cancelling() > cancellations:
-                raise asyncio.CancelledError  # on Python 3.11, a request can swallow it
+                raise asyncio.CancelledError  # on Python 3.11, a request can swallow the original
             yield state
             cancellations = asyncio.current_task().cancelling()  # the caller may have handled one
             if state is not None and watcher is None:

@@ -73,7 +73,7 @@ class ConfigClient:
                 if entry.revision <= bucket.state.last_seq:  # else possibly a deleted bucket's
                     self._apply_entry(entry, str(bucket.created))
             if asyncio.current_task().cancelling() > cancellations:
-                raise asyncio.CancelledError  # on Python 3.11, a request can swallow it
+                raise asyncio.CancelledError  # on Python 3.11, a request can swallow the original
             await asyncio.sleep(POLL_SECONDS)
 
     def _apply_entry(self, entry: KeyValue.Entry, bucket: str) -> None:
