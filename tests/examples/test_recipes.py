@@ -591,10 +591,8 @@ async def use_each_recipe(js, kv):
 def test_recipes_use_the_bucket_of_their_domain():
     async def main():
         async with await nats.connect(leaf.url) as nc, asyncio.timeout(HANG_S):
-            local, js = (
-                await nc.jetstream().create_key_value(bucket="b"),
-                nc.jetstream(domain="hub"),
-            )
+            local = await nc.jetstream().create_key_value(bucket="b")
+            js = nc.jetstream(domain="hub")
             await use_each_recipe(js, await poll(partial(js.create_key_value, bucket="b")))
             assert (await local.status()).values == 0
 
