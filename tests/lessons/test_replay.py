@@ -87,7 +87,8 @@ def test_every_wrong_answer_fails_again(key):
 
 def test_prints_fall_between_the_events_of_one_schedule(capsys):
     # Only a schedule that b4b repeats from b4a detects this.
-    code = "print('asked by', request.sender); self.voted_for = ''"
+    clear_vote = "self.voted_for = self.me if self.voted_for == self.me else ''"
+    code = f"print('asked by', request.sender); {clear_vote}"
     answers = load("b4b", code, "on_request_vote")
     result = fail_check(capsys, "b4b", *answers)
     progress = copy.deepcopy(progress_file.export_progress())
@@ -105,7 +106,7 @@ def test_prints_fall_between_the_events_of_one_schedule(capsys):
 
 @pytest.mark.slow
 def test_replays_only_the_shrunk_walk(capsys):
-    raft = exercise_b5a.RaftCandidateVotesForRival
+    raft = exercise_b5a.RaftVotesAgainForNewerLog
     verdict = fail_check(capsys, "b5a", raft).verdict
     replay("b5a", raft)
     lines = capsys.readouterr().out.splitlines()

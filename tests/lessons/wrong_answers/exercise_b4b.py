@@ -1,6 +1,6 @@
 """Wrong answers to exercise b4b."""
 
-from kvcore.raft.custom import RequestVote, VoteReply
+from kvcore.raft.custom import RequestVote
 from kvcourse.exercises.build4_elections.b_campaign import ElectionsSetOfVoters
 from tests.lessons.wrong_answers.vote_mixins import CandidateKeepsLeader, VoteRules
 from tests.support.wrong_answers import wrong_answer
@@ -138,6 +138,22 @@ class ElectionsCandidateKeepsLeader(CandidateKeepsLeader, _Base):
 
 
 @wrong_answer(hint="breaks_earlier_step")
-class ElectionsGrantsEveryVote(_Base):
+class ElectionsNeverComparesLogs(_Base):
     def on_request_vote(self, request, now):
-        self.send(request.sender, VoteReply(self.me, self.term, is_granted=True))
+        super().on_request_vote(RequestVote(request.sender, request.term, 99, 99), now)
+
+
+@wrong_answer(hint="votes_for_rival")
+class ElectionsYieldsToSmallerName(_Base):
+    def on_request_vote(self, request, now):
+        if self.voted_for == self.me > request.sender and not self.leader:
+            self.voted_for = request.sender
+        super().on_request_vote(request, now)
+
+
+@wrong_answer(hint="votes_for_rival")
+class ElectionsFreesVoteAfterDenial(_Base):
+    def on_vote_reply(self, reply, now):
+        if not reply.is_granted and self.voted_for == self.me and not self.leader:
+            self.voted_for = ""
+        super().on_vote_reply(reply, now)

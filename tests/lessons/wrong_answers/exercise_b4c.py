@@ -61,9 +61,9 @@ class ElectionsResetsTimerOnDenial(ElectionsRandomTimeout):
 
 
 @wrong_answer(hint="fails_random_walk")
-class ElectionsCandidateVotesForRival(ElectionsRandomTimeout):
+class ElectionsVotesAgainForNewerLog(ElectionsRandomTimeout):
     def on_request_vote(self, request, now):
-        if self.voted_for == self.me and not self.leader:
+        if self.voted_for != self.me and request.last_term > self.log[-1].term:
             self.voted_for = ""
         super().on_request_vote(request, now)
 

@@ -1,6 +1,13 @@
 """Wrong answers to exercise b5a."""
 
-from kvcore.raft.custom import AppendEntries, AppendReply, HardState, RequestVote, VoteReply
+from kvcore.raft.custom import (
+    AppendEntries,
+    AppendReply,
+    HardState,
+    RequestVote,
+    VoteReply,
+    new_entry,
+)
 from kvcourse.exercises.build4_elections.c_stable_leader import ElectionsRandomTimeout
 from kvcourse.exercises.build5_raft.a_full_raft import RaftPipelined, RaftResendsUnacked
 from tests.lessons.wrong_answers.vote_mixins import (
@@ -174,7 +181,7 @@ class RaftRejectsEqualLog(_Base):
         return (request.last_term, request.last_index) > own_last or len(self.log) == 1
 
 
-@wrong_answer(hint="votes_twice")
+@wrong_answer(hint="votes_for_rival")
 class RaftIgnoresVotedFor(_Base):
     def is_vote_available(self, request):
         return True
@@ -477,9 +484,9 @@ class RaftResetsTimerOnDenial(_Base):
 
 
 @wrong_answer(hint="fails_random_walk")
-class RaftCandidateVotesForRival(_Base):
+class RaftVotesAgainForNewerLog(_Base):
     def on_request_vote(self, request, now):
-        if self.voted_for == self.me and not self.leader:
+        if self.voted_for != self.me and request.last_term > self.log[-1].term:
             self.voted_for = ""
         super().on_request_vote(request, now)
 
@@ -634,3 +641,49 @@ class RaftStepsDownWithoutReply(_Base):
         if self.leader == self.me and not any(self.match.values()):
             self.leader = ""
         super().on_timer(now)
+
+
+@wrong_answer(hint="sends_after_stepping_down")
+class RaftResendsAfterSteppingDown(_Base):
+    def on_append_reply(self, reply):
+        super().on_append_reply(reply)
+        is_rejection = reply.term == self.term and not reply.is_success
+        if is_rejection and not self.leader and self.previous_index.get(reply.sender, 1) > 1:
+            self.previous_index[reply.sender] -= 1
+            self.send_entries(reply.sender)
+
+
+@wrong_answer(hint="truncates_before_conflict")
+class RaftDeletesConflictingTerm(_Base):
+    def send_reply(self, message, *, is_success, index):
+        if not is_success and message.term == self.term and message.previous_index <= len(self.log):
+            term = self.log[message.previous_index - 1].term
+            while len(self.log) > self.commit and self.log[-1].term >= term:
+                self.log.pop()
+        super().send_reply(message, is_success=is_success, index=min(index, len(self.log)))
+
+
+@wrong_answer(hint="never_commits_no_op")
+class RaftChecksTermOfPreviousEntry(_Base):
+    def advance_commit(self):
+        matches = sorted([len(self.log), *self.match.values()], reverse=True)
+        index = matches[len(matches) // 2]
+        if index > self.commit and self.log[index - 2].term == self.term:
+            self.commit = index
+
+
+@wrong_answer(hint="violates_interface")
+class RaftFollowerAppends(_Base):
+    def propose(self, command):
+        if self.leader in ("", self.me):
+            return super().propose(command)
+        self.log.append(new_entry(len(self.log) + 1, self.term, command))
+        return len(self.log)
+
+
+@wrong_answer(hint="commits_unverified_entries")
+class RaftCommitsUnverifiedAfterEntries(_Base):
+    def send_reply(self, message, *, is_success, index):
+        if is_success and message.entries:
+            self.commit = max(self.commit, min(message.commit, len(self.log)))
+        super().send_reply(message, is_success=is_success, index=index)

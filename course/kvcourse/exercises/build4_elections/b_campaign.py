@@ -1,6 +1,7 @@
 """Exercise b4b: campaign, and become leader with a majority of the votes (Raft §5.2)."""
 
 from collections.abc import Callable, Iterable, Iterator
+from itertools import product
 from typing import Any
 
 from kvcore.lab.checks.answers import solution
@@ -36,6 +37,7 @@ MAX_REPEATED_REQUESTS = 100  # A candidate may resend its requests before it sta
         "missing_vote_request": "The election timer expired, but a server received no RequestVote. Which servers must be asked?",
         "term_not_incremented": "The candidate's term may already have a leader. Which term should it campaign in?",
         "missing_self_vote": "The candidate could still vote for another server in this term. Who should get its vote?",
+        "votes_for_rival": "A candidate has already voted in its term, for itself. If both votes count, the term can have two leaders. What must on_request_vote check before it grants a vote?",
         "wrong_last_entry": "Voters compare logs. Send the index of your last entry, then that entry's term.",
         "leads_without_majority": "The server became leader without a majority. The others could elect a second leader in this term.",
         "waits_for_all_votes": "The candidate had a majority. Does it count its own vote? If another server is down, must the group wait for it?",
@@ -94,6 +96,16 @@ def check_campaign(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarne
         f"of term {last[1]}, as before",
         "wrong_last_entry",
     )
+    if seed % 2:
+        group.restart("b")
+    for rival, last_index in product("ac", (last[0], last[0] + 1)):
+        group.inject("b", RequestVote(rival, second_request.term, last_index, last[1]))
+        has_granted = any(
+            isinstance(m, VoteReply) and m.is_granted for m in group.pending("b", rival)
+        )
+        observed = f"b votes for itself in term {second_request.term}, and then for {rival}"
+        expect(not has_granted, observed, "one vote per term", "votes_for_rival")
+        group.inject("b", VoteReply(rival, second_request.term, is_granted=False))
 
 
 def check_majority_wins(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:

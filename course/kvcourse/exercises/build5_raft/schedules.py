@@ -56,7 +56,7 @@ def _reject_lost_election(group: RaftHarness) -> NoReturn:
 
 
 def check_follower_knows_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    """Check that followers name their leader, whether or not they voted for it."""
+    """Check that followers name their leader and refuse commands, whoever they voted for."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
     group.elect("a", "b")
@@ -65,6 +65,8 @@ def check_follower_knows_leader(factory: Callable[..., Any], seed: int) -> Itera
         leader = group[name].leader
         observed = f"{name} receives a's heartbeats, and its `leader` is {leader!r}"
         expect(leader == "a", observed, "'a'", "follower_lacks_leader")
+        observed = f"{name} follows a, and appends a client's command"
+        expect(not group.put(name, "x=1"), observed, "it raises NotLeader", "violates_interface")
 
 
 def check_first_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -107,6 +109,8 @@ def check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[Ra
         yield group
         group.elect("a", "b", "c")
         group.replicate("a")
+        observed = f"all {len(names)} servers have a's no-op, and a's commit is {group['a'].commit}"
+        expect(group["a"].commit > 1, observed, "the no-op is committed", "never_commits_no_op")
         index = group.put("a", "x=1")
         for count, follower in enumerate("bc", start=1):
             observed = f"{count} of {len(names)} servers have x=1, and it is committed"
@@ -303,7 +307,7 @@ def check_log_mismatch(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
 
 
 def _was_rejected(group: RaftHarness) -> bool:
-    replies = [msg for msg in group.pending("b", "a") if isinstance(msg, AppendReply)]
+    replies = [m for _, m in group.in_flight if isinstance(m, AppendReply) and m.sender == "b"]
     return bool(replies) and not replies[-1].is_success
 
 
@@ -354,7 +358,7 @@ def _read_commit_index(group: RaftHarness, name: str) -> int:
 
 
 def check_unverified_entries(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    """Check that a follower neither commits nor acks entries that a heartbeat does not cover."""
+    """Check that a follower neither commits nor acks entries that a message does not cover."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
     group.elect("b", "c")
@@ -362,8 +366,10 @@ def check_unverified_entries(factory: Callable[..., Any], seed: int) -> Iterator
     before = group.state("b").log.last_index
     group.put("b", "lost=1")
     group.drop()
-    term = group.state("b").hard.term
-    group.inject("b", AppendEntries("a", term + 1, before, term, (), before + 1))
+    log, term = group.state("b").log, group.state("b").hard.term
+    previous = before - seed % 2  # a heartbeat, or an entry that b already has
+    known = log.entries[previous:before]
+    group.inject("b", AppendEntries("a", term + 1, previous, log.term(previous), known, before + 1))
     observed = (
         f"a new leader's message ends at entry {before}, and b commits its own entry {before + 1}"
     )
@@ -422,10 +428,16 @@ def check_higher_term_reply(factory: Callable[..., Any], seed: int) -> Iterator[
     group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
     yield group
     group.elect("a", "b")
+    group.restart("a")
+    group.elect("a", "b")  # Now a's log is long enough to backtrack in.
+    group.drop()
     term = group.state("a").hard.term
     group.inject("a", AppendReply("c", term + 1, is_success=False, index=0))
     observed = f"a leads term {term}, c replies that it is in term {term + 1}, and a still leads"
     expect(not group.is_leader("a"), observed, "it steps down", "never_steps_down")
+    has_sent = any(isinstance(m, AppendEntries) and m.term > term for _, m in group.in_flight)
+    observed = f"a steps down, and then sends an AppendEntries in term {term + 1}"
+    expect(not has_sent, observed, "only a term's leader sends one", "sends_after_stepping_down")
 
 
 def check_catch_up(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -501,6 +513,8 @@ def check_delayed_heartbeat(factory: Callable[..., Any], seed: int) -> Iterator[
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
     _send_uncommitted_entries(group)
+    if seed % 2:
+        group.restart("b")
     group.inject("b", AppendEntries("a", 2, 1, 1, (), 1))
     group.inject("b", AppendEntries("a", 2, 3, 2, (), 1))
     observed = "b acknowledged entry 3, received a delayed heartbeat, and no longer has that entry"
@@ -520,13 +534,16 @@ def check_conflict_within_message(factory: Callable[..., Any], seed: int) -> Ite
 
 
 def check_mismatch_commits_nothing(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    """Check that a follower ignores the commit index of a message that it rejects."""
+    """Check that a follower which rejects a message commits nothing, and keeps earlier entries."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
     _send_uncommitted_entries(group)
-    group.inject("b", AppendEntries("c", 3, 2, 3, (), 2))
-    observed = "the leader committed entry 2 of term 3, and b commits its own entry 2 of term 2"
+    group.inject("b", AppendEntries("c", 3, 3, 3, (), 3))
+    observed = f"b's entry 3 conflicts with the leader's, and b commits up to {group['b'].commit}"
     expect(group["b"].commit <= 1, observed, "no commit", "commits_before_log_check")
+    group.inject("b", AppendEntries("c", 3, 2, 2, (), 3))
+    observed = "only b's entry 3 conflicts with the leader's, but b no longer has entry 2"
+    expect(not _was_rejected(group), observed, "b keeps entry 2", "truncates_before_conflict")
 
 
 def check_rejection_is_no_ack(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
