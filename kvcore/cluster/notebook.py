@@ -21,9 +21,7 @@ Only IPython's shell is supported; elsewhere `kvcore.lab.run(main)` does the sam
 import asyncio
 import atexit
 import inspect
-import re
 import sys
-import textwrap
 import threading
 import time
 from collections import deque
@@ -37,7 +35,6 @@ from nats.errors import Error as NatsError
 from kvcore.cluster.error_notes import EXPLAINED_ERRORS, explain_error, report_unawaited
 from kvcore.cluster.first_connect import patch_first_connect
 from kvcore.cluster.scope import RUN_SCOPE, ClusterScope, RealServers
-from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runtime import runner
 from kvcore.sim.runtime.coroutine_stack import is_library_file, strip_library_frames
 from kvcore.sim.runtime.user_clocks import patch_user_clocks
@@ -47,8 +44,6 @@ _SLEEP_WARNING = (
     "time.sleep blocks this notebook in real time and does not advance the simulated clock. "
     "Write: await asyncio.sleep(…)\n"
 )
-
-_LINE_CHARACTERS = 60
 
 
 class Shell(ClusterScope):
@@ -80,7 +75,6 @@ class Shell(ClusterScope):
         ipython.events.register("post_run_cell", partial(report_unawaited, ipython.user_ns))
         self._patches.enter_context(patch_user_clocks([ipython.user_ns]))
         self._patches.enter_context(patch_first_connect(self))
-        StoppedCells(ipython)
         _queue_widget_messages(ipython)
 
     def enter(self, cluster: Simulation | RealServers) -> None:
@@ -201,45 +195,6 @@ def running_ipython() -> Any:
     """Return the running IPython shell, or None, without importing IPython."""
     module = sys.modules.get("IPython")
     return module.get_ipython() if module is not None else None
-
-
-class StoppedCells:
-    """A tracker that warns when a cell plots the partial results of an interrupted cell."""
-
-    def __init__(self, ipython: Any) -> None:
-        self._values: dict[str, object] = ipython.user_ns
-        self._stopped: dict[str, tuple[str, frozenset[str]]] = {}
-        ipython.events.register("pre_run_cell", self._before_cell)
-        ipython.events.register("post_run_cell", self._after_cell)
-
-    def _before_cell(self, info: Any) -> None:
-        self._stopped.pop(_identify_cell(info), None)
-        if not re.search(r"\b(show_plot|display)\(", info.raw_cell):
-            return
-        for line, filled in self._stopped.values():
-            if not filled.isdisjoint(_find_names(info.raw_cell)):
-                print(
-                    f"The cell that begins with `{line}` was stopped before it finished. "
-                    "Plots of its results are incomplete."
-                )
-
-    def _after_cell(self, result: Any) -> None:
-        if isinstance(result.error_in_exec, KeyboardInterrupt | SimulationStalled):
-            text = result.info.raw_cell
-            first = textwrap.shorten(text.partition("\n")[0], _LINE_CHARACTERS, placeholder=" …")
-            filled = (
-                w for w in _find_names(text) if isinstance(self._values.get(w), list | dict | set)
-            )
-            self._stopped[_identify_cell(result.info)] = first, frozenset(filled)
-
-
-def _identify_cell(info: Any) -> str:
-    """Identify a cell by its ID, or by its source if the frontend sends no ID."""
-    return str(info.cell_id or info.raw_cell)
-
-
-def _find_names(text: str) -> list[str]:
-    return re.findall(r"[^\W\d]\w*", text)
 
 
 SHELL = Shell()

@@ -117,23 +117,6 @@ def test_infinite_wait_raises_stall_error_without_traceback(simulation):
     assert simulation.run("await kv.put('key', b'value')").result == "1"
 
 
-def test_plot_warns_about_incomplete_experiment(simulation):
-    simulation.run("show_plot, wait = print, asyncio.Future")
-    loop = "seen = []\nfor n in range(2):\n    seen.append(n)\n    await "
-    assert simulation.run(loop + "wait()").error == "SimulationStalled"
-    warning = "The cell that begins with `seen = []` was stopped before it finished."
-    assert simulation.run("show_plot('something else')").stdout == "something else\n"
-    assert simulation.run("show_plot(seen)").stdout.startswith(warning)
-    assert simulation.run("print(seen)").stdout == "[0]\n"
-    simulation.run("count = 0\n" + loop + "asyncio.sleep(1)")
-    assert simulation.run("show_plot(seen)").stdout.startswith(
-        warning
-    )  # a different cell ran, so the original is still incomplete
-    simulation.run("def wait():\n    return asyncio.sleep(0)")
-    assert simulation.run(loop + "wait()").error == ""
-    assert simulation.run("show_plot(seen)").stdout == "[0, 1]\n"
-
-
 def test_stall_limits_are_configurable(kernel):
     kernel.run("cluster = Cluster.sim(stall_hours=0.5, stall_seconds=0.2)" + BUCKET)
     assert "0.5 h" in kernel.run("await asyncio.Future()").message
