@@ -118,10 +118,11 @@ def test_call_outcomes_are_ok_or_unknown(run):
     assert outcomes["near", "puts colour=red"] == "unknown"
 
 
-def test_a_request_that_the_network_loses_is_shown():
+@pytest.mark.parametrize("name", ["app", "web app", 'Ann\'s "a|b", c'])
+def test_a_request_that_the_network_loses_is_shown(name):
     async def lost(simulation):
-        kv = await bucket(simulation, name="app")
-        simulation.partition(["app"], list(simulation.hosts))
+        kv = await bucket(simulation, name=name)
+        simulation.partition([name], list(simulation.hosts))
         with pytest.raises(NatsTimeoutError):
             await kv.put("colour", b"red")
 
@@ -130,6 +131,7 @@ def test_a_request_that_the_network_loses_is_shown():
         events = EventReader(simulation).read()["events"]
     (request,) = [each for each in events if "colour=red" in each.get("text", "")]
     assert request["lost"]
+    assert f"A partition separates {name} from n1, n2 and n3" in [e.get("text") for e in events]
 
 
 def test_leader_confirms_leadership_before_read():

@@ -1,5 +1,6 @@
 """Overlapping network partitions. Traffic is blocked if any of them blocks it."""
 
+import shlex
 from itertools import chain, count, permutations, product
 
 from kvcore.sim.network.peer_links import Pair
@@ -29,7 +30,7 @@ class PartitionLayers:
         return dict.fromkeys(chain(*self.cuts.values()))
 
     def describe_sides(self) -> str:
-        """Return the groups that no layer splits, as in "n1 | n2 n3"."""
+        """Return the groups that no layer splits, as in "n1 'web app' | n2 n3"."""
         sides = list(chain(*self.sides.values()))
         separated = self.collect_separated()
         groups: list[list[str]] = []
@@ -40,4 +41,4 @@ class PartitionLayers:
                     break
             else:
                 groups.append([name])
-        return " | ".join(map(" ".join, groups))
+        return " | ".join(map(shlex.join, groups))

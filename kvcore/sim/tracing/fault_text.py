@@ -1,6 +1,8 @@
 """The words for the start and end of each fault, which the player and a test's timeline share."""
 
+import shlex
 from collections.abc import Mapping, Sequence
+from itertools import groupby
 from typing import NamedTuple
 
 from kvcore.limits import SECOND_NS
@@ -131,10 +133,10 @@ def _format_fields(record: Trace) -> Mapping[str, object]:
 
 
 def sides_of(record: Trace) -> tuple[tuple[str, ...], ...]:
-    """Parse a `partition` record, such as "n1 n2 | n3 n4 n5", into groups of names."""
-    text = str(record.fields.get("groups", ""))
-    sides = text.replace("‖", "|").replace(",", " ").split("|")
-    return tuple(tuple(side.split()) for side in sides if side.split())
+    """Parse a `partition` record, such as "n1 'web app' | n2 n3", into groups of names."""
+    words = shlex.split(str(record.fields.get("groups", "")))
+    runs = groupby(words, key=lambda word: word == "|")
+    return tuple(tuple(side) for is_separator, side in runs if not is_separator)
 
 
 def _describe_sides(sides: Sequence[Sequence[str]]) -> str:
