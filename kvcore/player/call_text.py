@@ -44,7 +44,7 @@ def describe(exchange: Exchange) -> CallDescription:
 
 def describe_request(request: KeyRequest) -> tuple[str, str]:
     """Return a request as a predicate, such as "reads hits", and as a label."""
-    op, key, expected = request.op, request.key, request.expected
+    op, key, expected = request.op, request.key_label, request.expected
     if op == "get":
         return f"reads {key}", op
     if request.value is None:

@@ -55,7 +55,9 @@ def _parse_call(number: int, exchange: Exchange) -> _ShownCall | None:
         return None
     text, is_conditional = describe_request(request)[0], bool(request.expected)
     op = "read" if request.op == "get" else request.op
-    return _ShownCall(number, exchange, op, text, request.key, "", is_conditional, request.bucket)
+    return _ShownCall(
+        number, exchange, op, text, request.key_label, "", is_conditional, request.bucket
+    )
 
 
 def _describe_result(reply: KeyReply) -> dict[str, str]:

@@ -12,7 +12,7 @@ from typing import Literal, TypeAlias
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture, Table
 from kvcore.viz.svg import WIDTH, Canvas, fit
-from kvcore.viz.text_width import shortened
+from kvcore.viz.text_width import shortened, width
 
 EntryStatus: TypeAlias = Literal["committed", "removed"]
 StripOperation: TypeAlias = Literal["put", "delete", "purge"]
@@ -154,7 +154,9 @@ def _draw_entry(
         bar = {"stroke_dasharray": _KEY_DASH_PATTERNS[key]} if key else {}
         bottom = y + _BOX_HEIGHT - 5
         canvas.line(x + 4, y + 5, x + 4, bottom, f"{color}-edge", stroke_width="4", **bar)
-    heading = f"#{entry.revision} {entry.operation}".removesuffix(" put")
+    heading = f"rev {entry.revision} {entry.operation}"
+    if entry.operation == "put" or width(heading, "small") > _BOX_WIDTH - 11:
+        heading = f"rev {entry.revision}"
     canvas.text(x + 11, y + 16, heading, f"small {ink}".strip())
     canvas.text(x + 11, y + 36, fit(entry.label, _BOX_WIDTH - 16), f"mono bold {ink}".strip())
     for line, (text, emphasis) in enumerate(_list_captions(entry, color, is_last=is_last)):
@@ -216,7 +218,7 @@ def _build_alt_text(
     text += "".join(f", {name} {revision}" for name, revision in marks.items())
     if deliveries := Counter(entry.delivery for entry in log if entry.delivery):
         return f"{text}: {', '.join(f'{count} {state}' for state, count in deliveries.items())}."
-    lasts = ", ".join(f"{key} at {revision}" for revision, key in sorted(last.items())[:4])
+    lasts = ", ".join(f"{key} at rev {revision}" for revision, key in sorted(last.items())[:4])
     more = len(last) - 4
     tail = f" and {more} more" if more > 0 else ""
     return f"{text}. The last message of each key: {lasts}{tail}." if last else f"{text}."

@@ -111,8 +111,12 @@ def watch_views(
     canvas = Canvas()
     canvas.text(_LEFT, 22, title, "big")
     canvas.text(_LEFT, _TOP + 31, "the stream", "small bold")
+    prefix = "rev "
+    if entries and text_width(f"rev {entries[-1].revision}", "small") > _measure_box(pitch) - 5:
+        prefix = ""  # Narrow columns share one label.
+        canvas.text(_to_x(0, pitch) - 4, _TOP + 15, "rev", "small", text_anchor="end")
     for column, entry in enumerate(entries):
-        _draw_header(canvas, _to_x(column, pitch), pitch, entry)
+        _draw_header(canvas, _to_x(column, pitch), pitch, entry, prefix)
     for row, view in enumerate(views):
         _draw_row(canvas, _TOP + _HEAD + 10 + row * _ROW, pitch, entries, view)
     bottom = _TOP + _HEAD + 10 + len(views) * _ROW
@@ -135,14 +139,14 @@ def _measure_box(pitch: float) -> float:
     return round(pitch - (_GAP if pitch >= _MIN_LABEL_PITCH else 4), 1)
 
 
-def _draw_header(canvas: Canvas, x: float, pitch: float, entry: StripEntry) -> None:
+def _draw_header(canvas: Canvas, x: float, pitch: float, entry: StripEntry, prefix: str) -> None:
     width = _measure_box(pitch)
     is_removed = entry.state == "removed"
     quiet = " follower" if is_removed else ""
     if not is_removed:
         canvas.rect(x, _TOP, width, _HEAD - 4, "boxed")
     canvas.rect(x, _TOP, width, _HEAD - 4, "line-edge dotted" if is_removed else "ink-edge")
-    canvas.text(x + 5, _TOP + 15, f"#{entry.revision}", f"small{quiet}")
+    canvas.text(x + 5, _TOP + 15, f"{prefix}{entry.revision}", f"small{quiet}")
     value = entry.value if entry.operation == "put" else "✕"
     for line, (text, style) in enumerate(((entry.key, ""), (value, " bold"))):
         label = fit(text, width - 6, SMALL_CHARACTER)
@@ -205,7 +209,9 @@ def _build_alt_text(
     summaries = []
     for view in views:
         received = (
-            ", ".join("None" if revision is None else f"{revision}" for revision in view.received)
+            ", ".join(
+                "None" if revision is None else f"rev {revision}" for revision in view.received
+            )
             or "nothing"
         )
         skipped = sum(view.state(entry) == "skipped" for entry in log)
@@ -213,7 +219,8 @@ def _build_alt_text(
             f"{view.name} received {received}" + (f" and skipped {skipped}" if skipped else "")
         )
     if disconnected:
-        summaries.append(f"{_DISCONNECTED}: {', '.join(map(str, disconnected))}")
+        revisions = ", ".join(f"rev {revision}" for revision in disconnected)
+        summaries.append(f"{_DISCONNECTED}: {revisions}")
     return f"{title}. {len(log)} revisions; {'; '.join(summaries)}."
 
 

@@ -146,7 +146,7 @@ def test_strip_marks_latest_and_removed_entries():
     assert {
         "● last of a",
         "● last of b",
-        "#4 delete",
+        "rev 4 delete",
         "tombstone",
         "history 1",
         "× removed",
@@ -157,15 +157,15 @@ def test_strip_marks_latest_and_removed_entries():
     assert strip.table.rows[3] == ("4", "b", "delete", "(no value)", "committed", "last of b")
     assert strip.alt == (
         "bucket b: 3 messages stored and 1 removed, revisions 1 to 4, ack floor 3. "
-        "The last message of each key: a at 3, b at 4."
+        "The last message of each key: a at rev 3, b at rev 4."
     )
 
 
 def test_long_strip_is_collapsed_but_table_is_complete():
     strip = PICTURES["long strip"]
     assert "27 more" in texts(strip)
-    assert {"#1", "#40"} <= set(texts(strip))
-    assert "#20" not in texts(strip)
+    assert {"rev 1", "rev 40"} <= set(texts(strip))
+    assert "rev 20" not in texts(strip)
     assert len(strip.table.rows) == 40
 
 
@@ -210,13 +210,13 @@ def test_watch_view_classifies_entries():
     picture = watch_views(log, [WatchView("one", "a", [2, None, 4, 4, 7])], title="one watcher")
     states = [row[-1] for row in picture.table.rows]
     assert states == ["before", "initial", "other key", "again", "other key", "skipped", "live"]
-    assert picture.alt.endswith("one received 2, None, 4, 4, 7 and skipped 1.")
+    assert picture.alt.endswith("one received rev 2, None, rev 4, rev 4, rev 7 and skipped 1.")
 
 
 def test_watch_views_mark_a_disconnection():
     picture = watch_views(LOG, [WatchView("all", ">", [None, 4])], title="", disconnected=[2, 3])
     assert "written while the client was disconnected" in texts(picture)
-    assert picture.alt.endswith("disconnected: 2, 3.")
+    assert picture.alt.endswith("disconnected: rev 2, rev 3.")
 
 
 def test_watch_view_handles_updates_only_and_empty_bucket():

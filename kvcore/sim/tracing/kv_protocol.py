@@ -25,6 +25,11 @@ class KeyRequest(FrozenStruct):
     value: bytes | None = None
     expected: int | None = None  # the revision that a compare-and-set requires
 
+    @property
+    def key_label(self) -> str:
+        """The key as pictures and traces show it: "rev 7" for "#7", which there is a Raft index."""
+        return self.key.replace("#", "rev ")
+
 
 class KeyReply(FrozenStruct):
     """A server's reply; `value` is None unless it carries an entry."""

@@ -44,7 +44,7 @@ class BucketStep(FrozenStruct):
 
     def trace(self) -> list[str]:
         """Format the messages that the learner's function received."""
-        lines = [f"  #{m.seq}  {m.subject}  {m.headers or ''}  {m.data!r}" for m in self.log]
+        lines = [f"  rev {m.seq}  {m.subject}  {m.headers or ''}  {m.data!r}" for m in self.log]
         return [f"after {self.operation!r} the stream has:", *lines]
 
 

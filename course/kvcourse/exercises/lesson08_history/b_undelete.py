@@ -155,7 +155,7 @@ async def _check_case(
     if isinstance(case.expected, str):
         required = f"{case.expected!r}, without writing"
     entries = [build_strip_entry(e.revision, e.key, e.value, e.operation) for e in history]
-    messages = [f"  #{e.revision:<3} {e.operation or 'PUT':<6} {e.value!r}" for e in history]
+    messages = [f"  rev {e.revision:<3} {e.operation or 'PUT':<6} {e.value!r}" for e in history]
     operations = ["put an empty value" if step == "put " else step for step in case.operations]
     trace = [
         f"key {case.key!r}: {', '.join(operations) or 'never written'}; retained:",

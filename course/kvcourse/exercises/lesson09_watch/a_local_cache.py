@@ -304,7 +304,7 @@ def _format_trace(case: CacheCase, position: int) -> list[str]:
             description = {"DEL": "deleted", "PURGE": "purged"}.get(
                 entry.operation or "", f"= {entry.value!r}"
             )
-            lines.append(f"  #{entry.revision:<3} {entry.key} {description}")
+            lines.append(f"  rev {entry.revision:<3} {entry.key} {description}")
     contents = ", ".join(
         f"{key}={value!r}" for key, value in case.expected.items() if value is not None
     )

@@ -167,14 +167,14 @@ class Workers:
         messages = await fetch(*args, **options)
         for message in messages:
             number, delivery = message.metadata.sequence.stream, message.metadata.num_delivered
-            self._sim.log(f"receives #{number} {message.data.decode()}, delivery {delivery}")
+            self._sim.log(f"receives message {number} {message.data.decode()}, delivery {delivery}")
         return messages
 
     async def _publish_and_log_acks(
         self, publish: Callable[..., Any], subject: str, *args: Any, **options: Any
     ) -> None:
         if subject.startswith("$JS.ACK.") and not any(args):  # `nak` and `term` have a payload
-            self._sim.log(f"acks #{subject.split('.')[5]}")
+            self._sim.log(f"acks message {subject.split('.')[5]}")
         await publish(subject, *args, **options)
 
     async def _write_with_faults(

@@ -71,7 +71,7 @@ _quiz = questionnaire(
     hints=(
         "List the bucket's messages with their sizes, and cross out each one that is removed.",
         "With `new`, a write needs free space, and only the history limit removes messages. From write 7 on, the bucket evicts instead of rejecting.",
-        "After write 4: #2 70, #3 50, #4 80, exactly 200. Write 7 is stored as #5. After each write from then on, evict the oldest messages until the total is at most 200.",
+        "After write 4: rev 2 has 70 bytes, rev 3 has 50 and rev 4 has 80, exactly 200. Write 7 is stored as rev 5. After each write from then on, evict the oldest messages until the total is at most 200.",
     ),
     questions=WRITES,
     wrong={
