@@ -18,7 +18,14 @@ LIMIT_SECONDS = 5.0  # CPU time that custom code may use per event
 
 
 class CustomCodeError(Exception):
-    """Custom code raised an exception or violated its contract. The message says where."""
+    """Custom code raised an exception or violated its contract. The message says where.
+
+    `kind` identifies the mistakes for which a check has a hint, such as "exception".
+    """
+
+    def __init__(self, message: str = "", kind: str = "") -> None:
+        super().__init__(message)
+        self.kind = kind
 
 
 @contextmanager
@@ -36,7 +43,7 @@ def custom_code(*allowed: type[Exception]) -> Iterator[None]:
         own = filter_traceback(error.__traceback__, _is_learner_frame)
         *_, (frame, line) = walk_tb(own or error.__traceback__)
         text = f"{frame.f_code.co_qualname}, line {line}: {type(error).__name__}: {error}"
-        raise CustomCodeError(text).with_traceback(own) from None
+        raise CustomCodeError(text, "exception").with_traceback(own) from None
 
 
 def filter_traceback(

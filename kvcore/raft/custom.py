@@ -189,7 +189,8 @@ def new_entry(index: int, term: int, command: bytes) -> Entry:
 
 
 def _reject_field(owner: str, name: str, value: object, expected: str) -> NoReturn:
-    raise CustomCodeError(f"invalid {owner}: `{name}` is {value!r}; expected {expected}")
+    kind = f"negative_{name}" if isinstance(value, int) and value < 0 else ""
+    raise CustomCodeError(f"invalid {owner}: `{name}` is {value!r}; expected {expected}", kind)
 
 
 def _check_int(owner: str, name: str, value: object) -> None:
@@ -325,7 +326,8 @@ class CustomRaft(Raft):
         with custom_code(NotLeader):
             deadline: object = from_numpy(self._consensus.deadline())
         if not isinstance(deadline, int | float) or not isfinite(deadline):
-            raise CustomCodeError(f"deadline() returned {deadline!r}, not a time in nanoseconds")
+            text = f"deadline() returned {deadline!r}, not a time in nanoseconds"
+            raise CustomCodeError(text, "invalid_deadline")
         return ceil(deadline)  # Rounding down would call `on_timer` before it is due.
 
     def election_deadline(self) -> Nanos | None:
@@ -343,7 +345,8 @@ class CustomRaft(Raft):
             self._consensus.on_timer(now)
             if (delay := self._consensus.deadline() - now) < _MIN_TIMER_NS:
                 text = f"after on_timer(now), deadline() is {delay} ns after now"
-                raise CustomCodeError(f"{text}; expected a later time (50 ms is 50_000_000 ns)")
+                text += "; expected a later time (50 ms is 50_000_000 ns)"
+                raise CustomCodeError(text, "invalid_deadline")
 
     def propose(self, data: bytes) -> int:
         """Append a command to the log and return its index, or raise `NotLeader`."""
@@ -394,9 +397,8 @@ class CustomRaft(Raft):
             self._limit.reset_budgets()
         self._outputs = 0 if ready is None else self._outputs + 1
         if self._outputs > _MAX_OUTPUTS:
-            raise CustomCodeError(
-                "ready() returns something new each time; clear `messages` after returning them"
-            )
+            text = "ready() returns something new each time; clear `messages` after returning them"
+            raise CustomCodeError(text, "endless_output")
         return ready
 
     def _apply_output(self, output: Output, leader: str) -> None:
@@ -449,7 +451,7 @@ class CustomRaft(Raft):
             raise CustomCodeError(f"{text}; return only what is new")
         if first > last + 1:
             text = f"`entries` begin at {first}, but the log ends at {last}"
-            raise CustomCodeError(f"{text}; expected at most {last + 1}")
+            raise CustomCodeError(f"{text}; expected at most {last + 1}", "log_gap")
         if (term := entries[-1].term) > state.hard.term:
             text = f"an entry has term {term}, but `hard_state` has term {state.hard.term}"
             raise CustomCodeError(f"{text}; expected the server to adopt term {term} first")
@@ -463,7 +465,8 @@ class CustomRaft(Raft):
         member, state = self._member, self._member.state
         if index > state.log.last_index:
             text = f"`commit` is {index}, but the log ends at {state.log.last_index}"
-            raise CustomCodeError(f"{text}; expected at most {state.log.last_index}")
+            text += f"; expected at most {state.log.last_index}"
+            raise CustomCodeError(text, "commit_beyond_log")
         self._wanted_commit = max(self._wanted_commit, index)
         durable = min(self._wanted_commit, state.persisted)
         if durable > state.commit:

@@ -29,12 +29,16 @@ STATE_MACHINE_SAFETY = "State Machine Safety"
 
 
 class InvariantViolated(AssertionError):  # noqa: N818 - reports a finding, not a usage error
-    """A Raft safety property was violated. `name` is the property; `evidence` gives details."""
+    """A Raft safety property was violated. `name` is the property; `evidence` gives details.
 
-    def __init__(self, name: str, evidence: str) -> None:
+    For Election Safety, `first_leader` is the server that led the term first, and that term.
+    """
+
+    def __init__(self, name: str, evidence: str, first_leader: tuple[str, int] = ("", 0)) -> None:
         super().__init__(f"{name}: {evidence}")
         self.name = name
         self.evidence = evidence
+        self.first_leader = first_leader
 
 
 class Invariants:
@@ -74,7 +78,7 @@ class Invariants:
         other = self._leaders.setdefault(term, state.server)
         if other != state.server:
             raise InvariantViolated(
-                ELECTION_SAFETY, f"{other} and {state.server} both lead term {term}"
+                ELECTION_SAFETY, f"{other} and {state.server} both lead term {term}", (other, term)
             )
         is_new = before is None or before.role is not Role.LEADER or before.hard.term != term
         if not is_new:

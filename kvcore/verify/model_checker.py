@@ -185,6 +185,7 @@ class Counterexample(FrozenStruct):
     evidence: str
     events: tuple[str, ...]
     states: tuple[State, ...] = ()  # of all servers, when the property was violated
+    first_leader: tuple[str, int] = ("", 0)  # see `InvariantViolated`
 
     def __str__(self) -> str:
         lines = [f"{number:3} {event}" for number, event in enumerate(self.events, 1)]
@@ -610,7 +611,7 @@ def _counterexample(
     error: AssertionError, events: tuple[str, ...], states: tuple[State, ...]
 ) -> Counterexample:
     if isinstance(error, InvariantViolated):
-        return Counterexample(error.name, error.evidence, events, states)
+        return Counterexample(error.name, error.evidence, events, states, error.first_leader)
     return Counterexample("Assertion", str(error), events)
 
 
@@ -643,7 +644,9 @@ def _record_leader(past: ModelHistory, leader: State) -> ModelHistory:
     for leader_term, server in past.leaders:
         if leader_term == term and server != leader.server:
             raise InvariantViolated(
-                ELECTION_SAFETY, f"{server} and {leader.server} both lead term {term}"
+                ELECTION_SAFETY,
+                f"{server} and {leader.server} both lead term {term}",
+                (server, term),
             )
     for entry, commit_term in past.committed:
         _check_complete(leader, entry, commit_term)

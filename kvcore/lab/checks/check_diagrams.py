@@ -22,7 +22,6 @@ from kvcore.player.call_text import describe
 from kvcore.raft.state import State
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.kv_protocol import parse_reply, parse_request
-from kvcore.verify.invariants import ELECTION_SAFETY
 from kvcore.verify.model_checker import Counterexample
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
@@ -63,7 +62,7 @@ def _label_with_key(call: TimelineCall, exchange: Exchange) -> TimelineCall:
         return call
     is_deleted = parse_reply(exchange.answer_headers, exchange.answer).is_tombstone
     mark = " ✗" if call.outcome == "failed" or is_deleted else ""
-    return replace(call, label=f"{request.op} {clip(request.key, _KEY_CHARACTERS)}{mark}")
+    return replace(call, label=f"{request.op} {clip(request.key_label, _KEY_CHARACTERS)}{mark}")
 
 
 def defer_writes(
@@ -132,13 +131,11 @@ def defer_states(states: Iterable[State], title: str) -> DeferredDiagram:
 
 def defer_violation(counterexample: Counterexample) -> DeferredDiagram | None:
     """Return a diagram of the state that violates a safety property, if one was reached."""
-    rows = [convert_state(state) for state in counterexample.states]
-    if counterexample.name == ELECTION_SAFETY:  # The first leader may have restarted since.
-        first, *_, term = counterexample.evidence.split()
-        rows = [
-            replace(row, status=f"led term {term}")
-            if row.name == first and row.role != "leader"
-            else row
-            for row in rows
-        ]
+    first, term = counterexample.first_leader  # It may have restarted since.
+    rows = [
+        replace(row, status=f"led term {term}")
+        if row.name == first and row.role != "leader"
+        else row
+        for row in map(convert_state, counterexample.states)
+    ]
     return partial(server_logs, rows, title=f"{counterexample.name} is violated") if rows else None

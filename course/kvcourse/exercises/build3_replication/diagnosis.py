@@ -1,6 +1,5 @@
 """Explain why a run of a learner's class failed, independently of the schedule that was running."""
 
-import re
 from collections.abc import Collection, Iterable, Iterator
 from traceback import walk_tb
 
@@ -25,10 +24,10 @@ INVARIANTS = {
     invariants.STATE_MACHINE_SAFETY: "all servers commit the same entry at each index",
     "Commit Quorum": "an entry is committed only once a majority has stored it",
 }
-_ERROR_HINTS = {  # by substring of the error
-    "something new each time": "repeats_ready_output",
-    "deadline()": "timer_not_reset",
-    "both lead": "elects_two_leaders",
+_ERROR_HINTS = {  # by the error's kind
+    "endless_output": "repeats_ready_output",
+    "invalid_deadline": "timer_not_reset",
+    invariants.ELECTION_SAFETY: "elects_two_leaders",
 }
 # The hints of failures that an earlier mistake can cause. That mistake explains them better.
 SYMPTOM_HINTS = {
@@ -41,7 +40,13 @@ SYMPTOM_HINTS = {
 
 def describe_invariant(error: Exception) -> str:
     """Return the requirement that an invariant violation breaks."""
-    return INVARIANTS.get(str(error).partition(":")[0], "Raft stays safe, and no server stops")
+    return INVARIANTS.get(_get_kind(error), "Raft stays safe, and no server stops")
+
+
+def _get_kind(error: Exception) -> str:
+    if isinstance(error, InvariantViolated):
+        return error.name
+    return error.kind if isinstance(error, CustomCodeError) else ""
 
 
 def find_stopped_server(error: Exception) -> CustomRaft | None:
@@ -52,13 +57,13 @@ def find_stopped_server(error: Exception) -> CustomRaft | None:
 
 def explain_error(error: Exception, group: RaftHarness | None, hints: Collection[str]) -> Rejected:
     """Convert a harness error to a rejection, with one of `hints` if it is known to fit."""
-    text, server = str(error), find_stopped_server(error)
+    text, kind, server = str(error), _get_kind(error), find_stopped_server(error)
     name = server.state.server if server else ""
     received = group.handling if group else None
-    keys = [key for substring, key in _ERROR_HINTS.items() if substring in text]
+    keys = [_ERROR_HINTS.get(kind, "")]
     if server and isinstance(received, AppendEntries):
-        keys += _list_follower_hints(text, server, received)
-    if group and text.startswith("invalid AppendEntries message: `previous_index` is -"):
+        keys += _list_follower_hints(kind, server, received)
+    if group and kind == "negative_previous_index":
         keys.append(_choose_low_index_hint(group.steps))
     hint = next((key for key in keys if key in hints), "")
     match error:
@@ -75,18 +80,18 @@ def explain_error(error: Exception, group: RaftHarness | None, hints: Collection
         observed = f"{(lines or group.trace)[-1]}; it cannot process that message"
         return Rejected(observed, "a valid message", hint="answer")
     observed = f"your server{name and ' '}{name} has stopped: {text}"
-    if re.match(r"\S+, line \d+: ", text):
+    if kind == "exception":
         return Rejected(observed, "no exception", hint="error")
     required = "behavior that the interface allows"
     return Rejected(observed, required, hint=hint or "violates_interface")
 
 
-def _list_follower_hints(error: str, follower: CustomRaft, received: AppendEntries) -> list[str]:
+def _list_follower_hints(kind: str, follower: CustomRaft, received: AppendEntries) -> list[str]:
     """Return the hint keys that fit an error which a follower raised while appending."""
     log, previous = follower.state.log, received.previous_index
-    if error.startswith("`entries` begin at") and previous > log.last_index:
+    if kind == "log_gap" and previous > log.last_index:
         return ["accepts_log_gap"]
-    if error.startswith("`commit` is") and received.commit > log.last_index:
+    if kind == "commit_beyond_log" and received.commit > log.last_index:
         if log.term(previous) != received.previous_term:
             return ["commits_before_log_check"]
         if previous + len(received.entries) <= log.last_index:
