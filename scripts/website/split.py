@@ -3,7 +3,6 @@
 import asyncio
 from contextlib import suppress
 
-from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.api import KeyValueConfig
 
 from kvcore.sim.simulation import Simulation
@@ -20,7 +19,7 @@ async def split(simulation: Simulation) -> None:
     ann = await simulation.connect(name="ann", servers=[url])
     minority_kv = await ann.jetstream(timeout=0.2).key_value("prices")
     simulation.partition([leader, "ann"])
-    with suppress(NatsTimeoutError):
+    with suppress(TimeoutError):
         await minority_kv.put("tea", b"11")
     await asyncio.sleep(0.9)
     await kv.put("tea", b"12")
