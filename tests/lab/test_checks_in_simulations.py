@@ -1,6 +1,7 @@
 """Exercise checks run in isolated simulations, both from scripts and from notebook cells."""
 
 import re
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -31,10 +32,10 @@ async def misspelt(kv, key):
     return (await kv.get(key)).valu.decode()
 
 
-async def waits(kv, key):
+async def waits(kv, key, timeout=None):
     watcher = await kv.watch("nothing.>")
     await watcher.updates()
-    return (await watcher.updates(timeout=None)).value
+    return (await watcher.updates(timeout=timeout)).value
 
 
 pytestmark = pytest.mark.usefixtures("sample_course")
@@ -61,10 +62,15 @@ def test_error_trace_includes_protocol_messages(capsys):
     assert "n1 sends " in trace
 
 
-def test_infinite_wait_reports_its_line():
-    result = check("91d", waits)
-    assert result.hint_id == "91d.wait"
-    assert "watcher.updates(timeout=None)" in result.text
+@pytest.mark.parametrize(
+    ("timeout", "hint", "observed"),
+    [(None, "91d.wait", "never returned"), (1, "91d.error", "TimeoutError")],
+)
+def test_time_limit_of_check_is_no_timeout_of_answer(timeout, hint, observed):
+    result = check("91d", partial(waits, timeout=timeout))
+    assert result.hint_id == hint
+    assert result.verdict.observed.startswith(observed)
+    assert "watcher.updates(timeout=timeout)" in result.text
 
 
 @pytest.fixture(scope="module")

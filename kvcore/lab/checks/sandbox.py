@@ -57,6 +57,10 @@ T = TypeVar("T")
 _Coroutine: TypeAlias = Coroutine[object, object, object]
 
 
+class NeverReturned(Exception):  # noqa: N818 - learners read this name
+    """A check stopped waiting for a call. It is no `TimeoutError`, which an answer may raise."""
+
+
 class Failure(FrozenStruct):
     """The reason why a sandboxed check did not return a value.
 
@@ -309,7 +313,8 @@ def _run_limited(
 
 
 def _describe_error(error: BaseException) -> str:
-    return f"{type(error).__name__}: {error}".removesuffix(": ")
+    name = "never returned" if isinstance(error, NeverReturned) else type(error).__name__
+    return f"{name}: {error}".removesuffix(": ")
 
 
 def _build_timeout_failure(limiter: _TimeLimiter, error: BaseException | None) -> Failure:
@@ -331,9 +336,7 @@ def _build_trace(text: str, steps: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _classify_error(error: BaseException, line: str, learner: object) -> FailureKind:
-    if isinstance(error, SimulationStalled):
-        return "wait"
-    if isinstance(error, TimeoutError) and line:
+    if isinstance(error, SimulationStalled | NeverReturned):
         return "wait"
     return "error" if line or _is_interface_error(error, learner) else "ours"
 

@@ -26,7 +26,7 @@ from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.custom_code import from_numpy
 from kvcore.lab.checks import sandbox
-from kvcore.lab.checks.feedback import clip
+from kvcore.lab.checks.feedback import clip, short_repr
 from kvcore.limits import SECOND_NS
 
 VIRTUAL_SECONDS = 600.0
@@ -74,14 +74,28 @@ def format_recent_messages(cluster: BaseCluster) -> tuple[str, ...]:
 async def call_answer(
     function: object, *arguments: object, seconds: float = VIRTUAL_SECONDS
 ) -> Any:
-    """Call a sync or async answer; raise TimeoutError after `seconds` of virtual time."""
+    """Call a sync or async answer; raise `NeverReturned` after `seconds` of virtual time."""
     if not callable(function):
         raise TypeError(f"{function!r} is not a function")
-    async with asyncio.timeout(seconds):
-        value = function(*arguments)
-        if inspect.iscoroutine(value):
-            value = await sandbox.await_limited(value)
+    try:
+        async with asyncio.timeout(seconds) as limit:
+            value = function(*arguments)
             if inspect.iscoroutine(value):
-                value.close()  # the verdict reports the missing `await`
-            return from_numpy(value)
-        return from_numpy(await value if inspect.isawaitable(value) else value)
+                value = await sandbox.await_limited(value)
+                if inspect.iscoroutine(value):
+                    value.close()  # the verdict reports the missing `await`
+                return from_numpy(value)
+            return from_numpy(await value if inspect.isawaitable(value) else value)
+    except TimeoutError as error:
+        if limit.expired():
+            raise sandbox.NeverReturned(
+                f"still running after {seconds:g} simulated seconds"
+            ) from error
+        raise
+
+
+def describe_outcome(result: object, error: BaseException | None) -> str:
+    """Say how a call ended: "returned 3", "raised TimeoutError" or "never returned"."""
+    if isinstance(error, sandbox.NeverReturned):
+        return "never returned"
+    return f"raised {type(error).__name__}" if error else f"returned {short_repr(result)}"

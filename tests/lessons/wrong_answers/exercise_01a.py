@@ -1,9 +1,11 @@
 """Wrong answers to exercise 01a."""
 
 import asyncio
+from contextlib import suppress
 
 from nats.js.errors import KeyNotFoundError, NoKeysError
 
+from kvcourse.exercises.lesson01_put_get.a_read_text import get_text_get_and_decode
 from tests.support.wrong_answers import wrong_answer
 
 
@@ -157,3 +159,10 @@ async def get_text_swallows_nats_errors(kv, key):
 async def get_text_never_stops_watcher(kv, key):
     entry = await (await kv.watch(key)).updates()
     return None if entry is None or entry.operation else entry.value.decode(errors="replace")
+
+
+@wrong_answer(hint="swallows_errors")
+async def get_text_retries_forever(kv, key):
+    while True:
+        with suppress(TimeoutError):
+            return await get_text_get_and_decode(kv, key)

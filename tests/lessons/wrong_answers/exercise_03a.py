@@ -191,3 +191,11 @@ async def increment_returns_the_revision(kv, key):
 async def increment_adds_int_to_bytes(kv, key):
     entry = await kv.get(key)
     await kv.update(key, entry.value + 1, last=entry.revision)
+
+
+@wrong_answer(hint="reports_timeout_as_rejection")
+async def increment_raises_rejection_after_timeout(kv, key):
+    try:
+        return await _retry(_increment_once, kv, key)
+    except TimeoutError:
+        raise KeyWrongLastSequenceError from None

@@ -1,9 +1,9 @@
 """Wrong answers to exercise 06b."""
 
 import asyncio
+from contextlib import suppress
 
-from nats.errors import TimeoutError as NoAnswerError
-from nats.js.errors import KeyWrongLastSequenceError, NoStreamResponseError
+from nats.js.errors import APIError, KeyWrongLastSequenceError, NoStreamResponseError
 
 from kvcourse.exercises.lesson06_partitions.b_idempotent_retry import (
     store_once_read_after_rejection,
@@ -15,7 +15,7 @@ from tests.support.wrong_answers import wrong_answer
 
 
 async def _retry_update(
-    kv, key, value, revision, *, errors=(NoAnswerError, NoStreamResponseError), delay=0.2
+    kv, key, value, revision, *, errors=(TimeoutError, NoStreamResponseError), delay=0.2
 ):
     while True:
         try:
@@ -38,7 +38,7 @@ async def store_once_blind_put(kv, key, value, revision):
     while True:
         try:
             return await kv.put(key, value)
-        except (NoAnswerError, NoStreamResponseError):
+        except (TimeoutError, NoStreamResponseError):
             await _back_off()
 
 
@@ -55,14 +55,14 @@ async def store_once_refreshes_revision(kv, key, value, revision):
 async def store_once_treats_timeout_as_failure(kv, key, value, revision):
     try:
         return await _retry_update(kv, key, value, revision, errors=NoStreamResponseError)
-    except (NoAnswerError, KeyWrongLastSequenceError):
+    except (TimeoutError, KeyWrongLastSequenceError):
         return None
 
 
 @wrong_answer(hint="forgets_earlier_timeout")
 async def store_once_treats_no_responders_as_failure(kv, key, value, revision):
     try:
-        return await _retry_update(kv, key, value, revision, errors=NoAnswerError)
+        return await _retry_update(kv, key, value, revision, errors=TimeoutError)
     except (NoStreamResponseError, KeyWrongLastSequenceError):
         return None
 
@@ -88,7 +88,7 @@ async def store_once_checks_only_latest_entry(kv, key, value, revision):
 async def store_once_assumes_success_after_error(kv, key, value, revision):
     try:
         return await kv.update(key, value, last=revision)
-    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+    except (TimeoutError, NoStreamResponseError, KeyWrongLastSequenceError):
         return revision + 1
 
 
@@ -101,7 +101,7 @@ async def store_once_returns_bool(kv, key, value, revision):
 async def store_once_gives_up_after_read(kv, key, value, revision):
     try:
         return await kv.update(key, value, last=revision)
-    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+    except (TimeoutError, NoStreamResponseError, KeyWrongLastSequenceError):
         return await _find_revision(kv, key, value)
 
 
@@ -122,7 +122,7 @@ async def store_once_without_backoff(kv, key, value, revision):
 async def store_once_waits_forever(kv, key, value, revision):
     try:
         return await kv.update(key, value, last=revision)
-    except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+    except (TimeoutError, NoStreamResponseError, KeyWrongLastSequenceError):
         while value not in [entry.value for entry in await entries_of(kv, key)]:
             await asyncio.sleep(1)
 
@@ -149,3 +149,27 @@ async def store_once_waits_for_a_successor_without_retrying(kv, key, value, revi
         while (await entries_of(kv, key))[-1].revision == revision:
             await asyncio.sleep(1)
         return await _find_revision(kv, key, value)
+
+
+@wrong_answer(hint="trusts_stale_history")
+async def store_once_trusts_history_after_get(kv, key, value, revision):
+    while True:
+        try:
+            return await _retry_update(kv, key, value, revision)
+        except KeyWrongLastSequenceError:
+            with suppress(TimeoutError, APIError):
+                if (await kv.get(key)).revision > revision:
+                    return await _find_revision(kv, key, value)
+        await _back_off()
+
+
+@wrong_answer(hint="overlooks_successor")
+async def store_once_expects_consecutive_revisions(kv, key, value, revision):
+    while True:
+        try:
+            return await _retry_update(kv, key, value, revision)
+        except KeyWrongLastSequenceError:
+            for entry in await entries_of(kv, key):
+                if entry.revision == revision + 1:
+                    return entry.revision if entry.value == value else None
+        await _back_off()

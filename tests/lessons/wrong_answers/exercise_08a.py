@@ -140,3 +140,11 @@ async def as_of_returns_text(kv, key, t):
 @wrong_answer(hint="excludes_entry_at_t")
 async def as_of_strictly_before(kv, key, t):
     return await as_of_walk_back(kv, key, t - timedelta(microseconds=1))
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def as_of_assumes_nothing_before_delete(kv, key, t):
+    entries = await _read_history(kv, key)
+    if entries and entries[0].operation == "DEL" and t < entries[0].created:
+        return None
+    return await as_of_walk_back(kv, key, t)

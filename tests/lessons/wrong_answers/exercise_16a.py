@@ -174,3 +174,14 @@ async def publish_returns_none_without_a_successor(kv, release, revision):
         return await publish_assumes_a_successor(kv, release, revision)
     except IndexError:
         return None
+
+
+@wrong_answer(hint="trusts_stale_history")
+async def publish_trusts_history_after_get(kv, release, revision):
+    while True:
+        try:
+            return await publish_assumes_a_successor(kv, release, revision)
+        except IndexError:
+            if (await kv.get(KEY)).revision > revision:
+                return None
+        await asyncio.sleep(0.2)

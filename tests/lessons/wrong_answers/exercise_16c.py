@@ -139,3 +139,13 @@ async def rollout_watches_only_new_services(kv, publish, health, config, by):
         return await _wait_until_healthy(health, version, added)
 
     return await _run_stages(kv, publish, health, config, by, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="waits_too_long")
+async def rollout_waits_20_seconds(*args):
+    async def is_healthy(health, version, names):
+        if not health().keys() >= set(names):
+            await asyncio.sleep(10)
+        return await _wait_until_healthy(health, version, names)
+
+    return await _run_stages(*args, is_healthy=is_healthy)

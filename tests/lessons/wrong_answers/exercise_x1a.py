@@ -9,6 +9,7 @@ import uuid
 
 from nats.js.errors import KeyWrongLastSequenceError
 
+from kvcourse.exercises.extra1_multi_key.a_multi_key_update import save_with_random_version
 from tests.support.wrong_answers import wrong_answer
 
 
@@ -185,3 +186,11 @@ async def save_named_after_four_digits(kv, html, css, revision):
     version = str(_DIGITS.randrange(10_000))
     await _put_parts(kv, version, html, css)
     return await _switch_pointer(kv, version, revision)
+
+
+@wrong_answer(hint="reports_timeout_as_rejection", part="save_page")
+async def save_returns_false_after_timeout(kv, html, css, revision):
+    try:
+        return await save_with_random_version(kv, html, css, revision)
+    except TimeoutError:
+        return False

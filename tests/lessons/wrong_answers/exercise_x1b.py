@@ -2,6 +2,7 @@
 
 from nats.js.errors import KeyWrongLastSequenceError
 
+from kvcourse.exercises.extra1_multi_key.b_timed_out_update import outcome_of_read
 from tests.support.wrong_answers import wrong_answer
 
 
@@ -76,3 +77,10 @@ async def outcome_of_rewrites_last_entry(kv, key, my_value, revision):
         return "not done" if entries[0].revision <= revision else "unknown"
     await kv.update(key, entries[-1].value, last=revision)
     return "not done"
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def outcome_of_trusts_several_later_entries(kv, key, my_value, revision):
+    outcome = await outcome_of_read(kv, key, my_value, revision)
+    later_count = sum(entry.revision > revision for entry in await kv.history(key))
+    return "not done" if outcome == "unknown" and later_count > 1 else outcome

@@ -1,8 +1,8 @@
 """Exercise x1a: update two keys atomically, by writing the parts and then switching a pointer.
 
 The check saves pages one after another, crashes a writer before each of its requests, runs a writer
-against a reader and against another writer in many interleavings, and saves with a stale revision.
-Each run has its own cluster, so that a failing run's revisions start at 1.
+against a reader and against another writer in many interleavings, and saves with a stale revision
+and with a timeout. Each run has its own cluster, so that a failing run's revisions start at 1.
 """
 
 import asyncio
@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeAlias
 
+import nats.errors
 from nats.aio.client import Client
 from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 from nats.js.kv import KeyValue
@@ -70,6 +71,7 @@ MAX_SAMPLE_REQUESTS = 300
         "part_names_collide": "Two saves chose the same key for different contents, so the loser overwrote the winner's part. What makes a name unique without coordination?",
         "unconditional_pointer": "You replaced a page that your caller had never seen. Which revision must the pointer still have when you switch it?",
         "mishandles_rejection": "The server rejected the pointer update, as it should. What must save_page return then?",
+        "reports_timeout_as_rejection": "The update timed out, so it may still be stored. False tells your caller that the server rejected it. Which exception alone means that?",
         "never_finishes": "Your code kept sending requests. Can a retry with the same revision ever succeed?",
     },
     compare="Random names make every attempt independent. Content hashes let versions share an unchanged part, as in Git. In both, a part never changes once written, and the pointer update is the commit point.",
@@ -90,11 +92,12 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
             run(partial(race, pick=orders.pick))
         counts.append(orders.count)
     run(_check_stale_saves)
+    run(_check_timeout)
     run(_check_write_order)
     run(_check_part_names)
     return passed(
         f"a crash before each request, {counts[0]} interleavings with a reader, "
-        f"{counts[1]} with another writer, stale revisions"
+        f"{counts[1]} with another writer, stale revisions, a timeout"
     )
 
 
@@ -232,6 +235,19 @@ class _Site:
             if len(self._recorder.exchanges) > MAX_SAMPLE_REQUESTS:
                 break
         return list(keys.values())
+
+    def lose_pointer_update(self) -> None:
+        """Make A's next update of the pointer time out without reaching the server."""
+        kv = self._handles["A"]
+        update = kv.update
+
+        async def time_out(key: str, *args: Any, **options: Any) -> object:
+            if key != POINTER:
+                return await update(key, *args, **options)
+            kv.update = update
+            raise nats.errors.TimeoutError
+
+        kv.update = time_out
 
     def has_written(self) -> bool:
         """Return whether B has sent a write since the recording began."""
@@ -377,6 +393,18 @@ async def _check_stale_saves(site: _Site) -> None:
         situation = f"B saves {page} with a stale revision: {_describe_result(result)}"
         site.require_false(result, situation)
         site.require_page(await site.load(), [(html, css, site.revision)], situation)
+
+
+async def _check_timeout(site: _Site) -> None:
+    """After a timeout, a save may raise any exception, or retry and succeed."""
+    site.lose_pointer_update()
+    [result] = await asyncio.gather(site.save("A", NEW_PAGES["A"]), return_exceptions=True)
+    situation = f"A's update of the pointer times out, and A returns {_describe_result(result)}"
+    if result is False:
+        raise site.fail(situation, "False only after a rejection", "reports_timeout_as_rejection")
+    if result is True:
+        expected = (*NEW_PAGES["A"], await site.read_pointer_revision())
+        site.require_page(await site.load(), [expected], situation)
 
 
 async def _check_write_order(site: _Site) -> None:

@@ -9,12 +9,12 @@ history was trimmed or the request is in flight. The function may also force an 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
+from itertools import cycle
 from random import Random
 from typing import Any, TypeAlias
 
 from msgspec import Struct
 from nats.aio.client import Client
-from nats.errors import TimeoutError as NatsTimeoutError
 from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError, NoStreamResponseError
 from nats.js.kv import KeyValue
 
@@ -57,7 +57,7 @@ CASES = (
         "d", "arrives", 1, 1, 5, NOT_DONE, "rejected after another put, and the reply is lost"
     ),
     TimeoutCase("e", "is late", 0, 0, 5, UNKNOWN, "the request is delayed, with no other writes"),
-    TimeoutCase("f", "arrives", 0, 2, 1, UNKNOWN, "stored, the ack is lost, two puts, history 1"),
+    TimeoutCase("f", "arrives", 0, 5, 5, UNKNOWN, "stored, the ack is lost, five puts, history 5"),
     TimeoutCase("g", "is lost", 2, 0, 1, UNKNOWN, "the request is lost, two puts, history 1"),
     TimeoutCase(
         "h", "is late", 0, 0, 5, UNKNOWN, "a delayed request and a stale history", is_stale=True
@@ -182,14 +182,14 @@ async def _force_timeout(setup: _TimeoutSetup, case: TimeoutCase, revision: int)
     transport.into.hold(held=True)  # Block all replies.
     call = asyncio.ensure_future(setup.kv.update(KEY, setup.my_value, last=revision))
     await gate.wait_for_request()
-    words = iter(setup.words[2:])
+    words = cycle(setup.words[2:])
     if case.request != "is lost":
         await _put_from_other_client(setup, words, case.puts_before)
     if case.request == "arrives":
         gate.deliver_next()
     try:
         await call
-    except NatsTimeoutError:
+    except TimeoutError:
         pass
     else:
         raise AssertionError("the update should have timed out, but it received a reply")

@@ -18,6 +18,7 @@ from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_writes
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
+from kvcore.lab.checks.sandbox import NeverReturned
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
 from kvcore.sim.errors import SimulationStalled
@@ -100,7 +101,7 @@ class TextReadHarness(Struct):
         "wrong_encoding": "The bytes are UTF-8. Which encoding does your function use?",
         "treats_empty_as_missing": 'Put b"" and print repr((await kv.get(key)).value). The key exists, and its value is empty. Can your code distinguish that from a missing key?',
         "ignores_delete": "The key was deleted after it was put. What does kv.get do now, and does your function call it?",
-        "mishandles_invalid_utf8": "Not every value is valid UTF-8. Keep the readable part and mark the invalid bytes: see the errors= argument of bytes.decode.",
+        "mishandles_invalid_utf8": "Not every value is valid UTF-8. Keep the readable part and mark the invalid bytes. Which values of the errors= argument of bytes.decode give a printable mark?",
         "swallows_errors": "The server did not reply, so you don't know whether the key has a value. Does your except clause catch more than a missing key?",
         "leaks_watcher": "The result is correct, but each call leaves a watcher that keeps receiving updates. Where do you stop it?",
     },
@@ -136,7 +137,7 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
 
     key, bad_byte = rng.choice(KEYS), rng.randrange(128, 192)  # Never a valid first byte in UTF-8.
     await harness.change("put", key, b"caf" + bytes([bad_byte]))
-    required = "text that contains 'caf' and marks the invalid byte"
+    required = "printable text that contains 'caf' and marks the invalid byte"
     await harness.expect(key, _is_readable, required, "mishandles_invalid_utf8")
 
     key, subscription_count = rng.choice(KEYS), len(js._nc._subs)
@@ -159,12 +160,15 @@ async def _check_timeout(harness: TextReadHarness, key: str) -> None:
     harness.steps.append(f"await get_text(kv, {key!r})")
     try:
         result = await call_answer(harness.get_text, harness.kv, key, seconds=TIMEOUT_SECONDS)
+        observed = f"returned {short_repr(result)}"
+    except NeverReturned:
+        observed = "never returned"
     except SimulationStalled:
         raise
     except Exception:  # noqa: BLE001 - the exercise accepts any exception
         return
     expected = "an exception, because the value is unknown without a reply"
-    harness.reject(key, f"returned {short_repr(result)}", expected, "swallows_errors")
+    harness.reject(key, observed, expected, "swallows_errors")
 
 
 # Solutions, which `reveal` prints.

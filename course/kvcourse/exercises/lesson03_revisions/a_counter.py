@@ -18,6 +18,7 @@ from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_interleaving, defer_writes
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
+from kvcore.lab.checks.sandbox import NeverReturned
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.player.call_text import describe
 from kvcore.sim.network.request_gate import get_transport
@@ -63,6 +64,7 @@ SLEEP_SECONDS = 0.05  # How long the scheduler waits for a client that is backin
         "gives_up_early": "You gave up too early. How many rejections does the docstring require you to retry?",
         "wrong_exception_type": "The docstring specifies which exception to raise. Which one does your function raise after the loop? (Python unbinds `error` at the end of `except … as error`.)",
         "retries_after_timeout": "The server stored your update, but the ack timed out. Which value did your retry increment?",
+        "reports_timeout_as_rejection": "An update timed out, so it may have been stored. What does KeyWrongLastSequenceError tell your caller about the counter?",
         "claims_rival_write": "Your update never arrived, and another client stored the same number. Can you tell from the value who wrote it?",
         "wrong_return_value": "increment must return the new value of the counter. What does yours return?",
     },
@@ -170,6 +172,8 @@ async def _check_retry_limit(cluster: BaseCluster, increment: Increment, seed: i
     call.cancel()
     await asyncio.gather(call, return_exceptions=True)
     error = call.exception() if ended else None
+    if isinstance(error, NeverReturned):
+        raise error
     if isinstance(error, KeyWrongLastSequenceError):
         if tries >= MIN_ATTEMPTS:
             return
@@ -242,12 +246,18 @@ async def _check_after_timeout(
     if error is not None and not isinstance(error, TimeoutError | KeyWrongLastSequenceError):
         raise error
     end = int((await harness.admin_kv.get("hits")).value or b"0")
-    if end == expected if error is None else end <= expected:
+    if end > expected:
+        hint = "retries_after_timeout"
+    elif isinstance(error, KeyWrongLastSequenceError):
+        hint = "reports_timeout_as_rejection"
+    elif error is None and end < expected:
+        hint = "claims_rival_write"
+    else:
         return
     raise Rejected(
         f"{scenario}; increment {_describe_result(call, error, ended=True)}; the key ends at {end}",
         "exactly one increment per call that returns, or TimeoutError",
-        hint="retries_after_timeout" if end > expected else "claims_rival_write",
+        hint=hint,
         trace=[describe(exchange).text for exchange in harness.recorder.exchanges],
         diagram=defer_writes(harness.cluster, "hits"),
     )

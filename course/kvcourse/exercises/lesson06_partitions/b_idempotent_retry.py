@@ -3,8 +3,8 @@
 Each seed partitions five servers in one of two ways: either the minority's entries are
 truncated, or the old leader is reelected and commits an update that had timed out. The
 learner's function runs on several keys from both sides, sometimes against a rival writer. Its
-results are compared with the final log. A last scenario rejects its update as nats-server does,
-because of a write that is never committed.
+results are compared with the final log. A last scenario behaves as nats-server can: it rejects an
+update because of a write that is never committed, and returns a stale history.
 """
 
 import asyncio
@@ -15,7 +15,6 @@ from typing import Any
 import nats.errors
 from msgspec import Struct
 from nats.aio.client import Client
-from nats.errors import TimeoutError as NoAnswerError
 from nats.js.errors import KeyWrongLastSequenceError, NoStreamResponseError
 from nats.js.kv import KeyValue
 
@@ -23,8 +22,9 @@ from kvcore.cluster import BaseCluster
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import build_strip_entry, defer_strip
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
-from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
+from kvcore.lab.checks.sandbox import NeverReturned
+from kvcore.lab.checks.simulated_check import call_answer, describe_outcome, in_simulation
 from kvcore.limits import SECOND_NS
 from kvcore.player.call_text import describe
 from kvcore.sim.faults.operations import BucketEntry
@@ -36,6 +36,7 @@ from kvcourse.exercises.lesson06_partitions.scenarios import (
     HISTORY,
     KEY,
     SERVERS_COUNT,
+    HistoryReader,
     PartitionScenario,
     block_next_write,
     entries_of,
@@ -58,6 +59,8 @@ class StoreOnceCall(Struct):
     result: object = None
     error: Exception | None = None
     exchanges: list[Exchange] = []
+    stale_length: int | None = None  # see `HistoryReader`
+    has_read_successor: bool = False
 
     @property
     def value(self) -> bytes:
@@ -76,18 +79,20 @@ class StoreOnceCall(Struct):
     ),
     wrong={
         "unconditional_retry": "A put that timed out may still be stored, and a put is unconditional. What can it overwrite, and how often can your value end up in the log?",
-        "retries_on_new_revision": "You retried with the latest revision. That entry may be your own late write, or another writer's value that you then overwrite.",
+        "retries_on_new_revision": "You updated with a newer revision. That entry may be your own late write, or another writer's value that you then overwrite.",
         "treats_timeout_as_failure": "A timeout means only that the client stopped waiting. What can the leader still do with the request?",
         "forgets_earlier_timeout": "'No response from stream' means that *this* request was not accepted. What about the earlier one that timed out?",
         "overlooks_own_write": "Another write to the key caused the rejection. Could that have been your own earlier request?",
         "trusts_rejection": "Your update was rejected, but no entry follows `revision`. nats-server also rejects an update while another write to the key is uncommitted. If that write is truncated, what would a retry do?",
+        "trusts_stale_history": "The history that you read had no entry after `revision`, but your value was stored. A history can be empty or lack the latest entries. What should you do until it has one?",
+        "overlooks_successor": "You read the entry that follows `revision`, and it decides the outcome. All keys share one sequence, so it need not be at `revision + 1`. How do you find it, and what do you return?",
         "checks_only_newest": "Your value is not the newest one. Was it stored, and then replaced by another?",
         "assumes_success": "You returned a revision, but your value was never stored. Which reply confirmed the write?",
         "wrong_return_value": "Return the revision of your value as an int, or None.",
-        "gives_up_early": "No other client wrote, and the partition healed a few seconds later. What would another retry with the same revision have done?",
+        "gives_up_early": "You returned None without seeing another writer's entry. What would another retry with the same revision have done?",
         "error_not_caught": "An exception doesn't tell the caller whether the value is stored. Which exceptions call for a retry?",
-        "no_backoff": "You sent hundreds of requests during the partition. How could you back off between attempts?",
-        "never_returns": "The partition healed after a few seconds, but your call never returned. What ends your loop?",
+        "no_backoff": "You sent hundreds of requests within seconds. How could you back off between attempts?",
+        "never_returns": "Your call went on waiting, although the servers were reachable. What ends your loop?",
     },
     compare="One solution reads the history only after a rejection; the other reads it before every attempt. Both reuse the revision, which makes the retry idempotent, and return None only once another value follows it.",
 )
@@ -99,14 +104,14 @@ def check(learner: Any, seeds: Collection[int]) -> Verdict:
         calls, late = calls + result[0], late + result[1]
     for seed in seeds:
         in_simulation(
-            _run_blocked_update,
+            _run_like_nats_server,
             learner,
             seed=seed,
             servers=SERVERS_COUNT,
             configure=precheck_writes,
         )
     return passed(
-        f"{calls + len(seeds)} calls across partitions, {late} of them stored after a timeout"
+        f"{calls + 2 * len(seeds)} calls across partitions, {late} of them stored after a timeout"
     )
 
 
@@ -131,7 +136,8 @@ async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tup
     ]
     await inject_partition(scenario, rival)
     await asyncio.gather(*work)
-    calls += [await _race_with_rival(scenario, store_once, rival, key) for key in ("jam", "oil")]
+    calls.append(StoreOnceCall("n5", "jam"))
+    await _race_with_rival(scenario, store_once, rival, calls[-1])
     await asyncio.sleep(1)
     log = await scenario.read_log()
     for call in calls:
@@ -139,7 +145,7 @@ async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tup
     return len(calls), sum(_is_late(call, log) for call in calls)
 
 
-async def _run_blocked_update(cluster: BaseCluster, store_once: Any, _seed: int) -> None:
+async def _run_like_nats_server(cluster: BaseCluster, store_once: Any, seed: int) -> None:
     scenario = await PartitionScenario.open(cluster)
     kv = await scenario.connect("n1", timeout=TIMEOUT_SECONDS)
     call = StoreOnceCall("n1", KEY, scenario.history.operations[-1].revision)
@@ -147,7 +153,11 @@ async def _run_blocked_update(cluster: BaseCluster, store_once: Any, _seed: int)
     await _record_call(scenario, store_once, call, kv, 0)
     await asyncio.wait([fault], timeout=CALL_SECONDS)
     fault.cancel()  # it may still be waiting for a write
-    _check_call(scenario, call, await scenario.read_log())
+    raced = StoreOnceCall("n5", "oil", stale_length=seed % 2)
+    await _race_with_rival(scenario, store_once, await scenario.connect("n3"), raced)
+    log = await scenario.read_log()
+    _check_call(scenario, call, log)
+    _check_call(scenario, raced, log)
 
 
 async def _isolate_leader(scenario: PartitionScenario, rival: KeyValue) -> None:
@@ -170,15 +180,15 @@ async def _force_late_commit(scenario: PartitionScenario, rival: KeyValue) -> No
 
 
 async def _race_with_rival(
-    scenario: PartitionScenario, store_once: Any, rival: KeyValue, key: str
-) -> StoreOnceCall:
+    scenario: PartitionScenario, store_once: Any, rival: KeyValue, call: StoreOnceCall
+) -> None:
     """Let a rival write just before the learner's first write arrives, on a healthy network.
 
     For the key "oil", the rival writes just after it, and the learner's ack arrives late.
     """
-    kv = await scenario.connect("n5", timeout=TIMEOUT_SECONDS)
+    key, kv = call.key, await scenario.connect(call.server, timeout=TIMEOUT_SECONDS)
     await _put_until_acked(scenario, rival, key)
-    call = StoreOnceCall("n5", key, (await entries_of(kv, key))[-1].revision or 0)
+    call.revision = (await entries_of(kv, key))[-1].revision or 0
     write = f"$KV.{BUCKET}.{key} ".encode()
     connection = get_transport(kv._js._nc)
     with RequestGate(kv._js._nc) as gate:
@@ -195,7 +205,6 @@ async def _race_with_rival(
     await asyncio.sleep(TIMEOUT_SECONDS)
     connection.resume_reading()
     await work
-    return call
 
 
 async def _put_until_acked(scenario: PartitionScenario, kv: KeyValue, key: str) -> None:
@@ -213,6 +222,7 @@ async def _record_call(
     await asyncio.sleep(wait)
     client: Client = kv._js._nc
     wire = ExchangeRecorder({call.server: client})
+    kv.history = reader = HistoryReader(kv, call.revision, call.stale_length)
     history = scenario.history
     call.number = history.begin(
         f"you at {call.server}", "update", call.key, call.value, call.revision, scenario.now
@@ -222,9 +232,9 @@ async def _record_call(
         call.result = await _limit_requests(
             call_answer(store_once, *arguments, seconds=CALL_SECONDS), wire
         )
-    except (nats.errors.Error, TimeoutError) as error:
+    except (nats.errors.Error, TimeoutError, NeverReturned) as error:
         call.error = error
-    call.exchanges = list(wire.exchanges)
+    call.exchanges, call.has_read_successor = list(wire.exchanges), reader.has_returned_successor
     if type(call.result) is int:
         history.ok(call.number, scenario.now, call.result)
     elif call.error is None:
@@ -234,14 +244,14 @@ async def _record_call(
 
 
 async def _limit_requests(work: Any, wire: ExchangeRecorder) -> object:
-    """Await `work`; cancel it and raise TimeoutError once it has sent `MAX_REQUESTS`."""
+    """Await `work`; cancel it and raise `NeverReturned` once it has sent `MAX_REQUESTS`."""
     task = asyncio.ensure_future(work)
     while not task.done() and len(wire.exchanges) < MAX_REQUESTS:
         await asyncio.wait([task], timeout=0.05)
     if not task.done():
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
-        raise TimeoutError("too many requests")
+        raise NeverReturned(f"still running after {MAX_REQUESTS} requests")
     return task.result()
 
 
@@ -259,10 +269,7 @@ def _check_call(scenario: PartitionScenario, call: StoreOnceCall, log: list[Buck
     hint = _choose_hint(call, stored_revisions, later_entries, is_wrong=bool(violations))
     if hint is None:
         return
-    result = type(call.error).__name__ if call.error else short_repr(call.result)
-    stored = (
-        f"stored at {', '.join(map(str, stored_revisions))}" if stored_revisions else "not stored"
-    )
+    stored = " and ".join(f"at rev {revision}" for revision in stored_revisions)
     steps = [
         _describe_exchange(exchange)
         for exchange in call.exchanges
@@ -270,15 +277,16 @@ def _check_call(scenario: PartitionScenario, call: StoreOnceCall, log: list[Buck
     ]
     entries = [build_strip_entry(e.revision, e.key, e.value) for e in log if e.key == call.key]
     raise Rejected(
-        f"store_once at {call.server} after revision {call.revision} gave {result}; the value was {stored}",
-        "stored at most once, directly after that revision, with a matching return value",
+        f"store_once at {call.server} after revision {call.revision} {describe_outcome(call.result, call.error)}; "
+        f"the value was {f'stored {stored}' if stored else 'not stored'}",
+        "stored at most once, as the key's next entry, with a matching return value",
         hint=hint,
         trace=[
             f"you are a client of {call.server}; {call.key} is at revision {call.revision}",
             *(f"  {step}" for step in steps[:24]),
             f"the log of {call.key} after the heal:",
             *(
-                f"  {entry.revision}  {entry.value.decode()}"
+                f"  rev {entry.revision}  {entry.value.decode()}"
                 for entry in log
                 if entry.key == call.key
             ),
@@ -315,10 +323,12 @@ def _choose_hint(
     is_next_entry = bool(stored_revisions) and later_entries[0].revision == stored_revisions[0]
     if len(stored_revisions) > 1 or (stored_revisions and not is_next_entry):
         return "unconditional_retry" if _has_put(call) else "retries_on_new_revision"
+    if isinstance(call.error, NeverReturned):
+        if call.has_read_successor:
+            return "overlooks_successor"
+        return "no_backoff" if len(call.exchanges) >= MAX_REQUESTS else "never_returns"
     if call.error is not None:
-        if "too many requests" in str(call.error):
-            return "no_backoff"
-        return "error_not_caught" if isinstance(call.error, nats.errors.Error) else "never_returns"
+        return "error_not_caught"
     if call.result is not None and type(call.result) is not int:
         return "wrong_return_value"
     if call.result is None:
@@ -339,8 +349,14 @@ def _choose_hint_for_none(
         return None
     if is_rejected and not later_entries:
         return "trusts_rejection"
-    if has_read:
-        return "checks_only_newest" if is_stored else "gives_up_early"
+    if has_read and not is_stored:
+        return "gives_up_early"
+    if not call.has_read_successor and any("CONSUMER" in e.subject for e in call.exchanges):
+        return "trusts_stale_history"
+    if has_read and later_entries[-1].value != call.value:
+        return "checks_only_newest"
+    if call.has_read_successor:
+        return "overlooks_successor"
     if is_rejected:
         return "overlooks_own_write"
     if not answers or answers[-1].outcome == "unknown":
@@ -375,7 +391,7 @@ async def store_once_read_after_rejection(kv, key, value, revision):
     while True:
         try:
             return await kv.update(key, value, last=revision)
-        except (NoAnswerError, NoStreamResponseError):
+        except (TimeoutError, NoStreamResponseError):
             pass
         except KeyWrongLastSequenceError:
             # Without a successor, the conflict is with an uncommitted write.
@@ -393,5 +409,5 @@ async def store_once_read_before_attempt(kv, key, value, revision):
                 return entry.revision if entry.value == value else None
         try:
             return await kv.update(key, value, last=revision)
-        except (NoAnswerError, NoStreamResponseError, KeyWrongLastSequenceError):
+        except (TimeoutError, NoStreamResponseError, KeyWrongLastSequenceError):
             await asyncio.sleep(1)  # not faster: each read leaves a consumer behind

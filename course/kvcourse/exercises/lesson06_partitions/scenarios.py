@@ -65,7 +65,7 @@ class PartitionScenario:
         except (NoStreamResponseError, nats.js.errors.APIError) as error:
             self.history.refused(number, self.now, type(error).__name__)
             return ERROR
-        except nats.errors.TimeoutError as error:
+        except TimeoutError as error:
             self.history.unknown(number, type(error).__name__)
             return UNKNOWN
         self.history.ok(number, self.now, revision)
@@ -80,6 +80,27 @@ class PartitionScenario:
                 value, operation = entry.value or b"", entry.operation or ""
                 entries.append(BucketEntry(entry.revision or 0, key, value, operation))
         return sorted(entries, key=lambda entry: entry.revision)
+
+
+class HistoryReader:
+    """A replacement for `kv.history` that notes whether it has returned an entry after `revision`.
+
+    With `stale_length`, the first read that has such an entry returns only that many old entries,
+    as a lagging replica of nats-server can.
+    """
+
+    def __init__(self, kv: KeyValue, revision: int, stale_length: int | None = None) -> None:
+        self._read, self._revision, self._stale_length = kv.history, revision, stale_length
+        self.has_returned_successor = False
+
+    async def __call__(self, key: str) -> list[KeyValue.Entry]:
+        """Return the key's entries, oldest first."""
+        entries: list[KeyValue.Entry] = await self._read(key)
+        if entries[-1].revision > self._revision:
+            length, self._stale_length = self._stale_length, None
+            self.has_returned_successor |= length is None
+            return entries[:length]
+        return entries
 
 
 def precheck_writes(config: NodeConfig) -> NodeConfig:

@@ -78,7 +78,8 @@ class KeyTimeline(FrozenStruct):
 def _generate_script(rng: Random, depth: int) -> list[tuple[str, str]]:
     """Interleave the keys' writes at random, preserving the order within each key."""
     operations = {
-        "limit": ["put"] * 2 + ["delete"] + ["put"] * depth,
+        # With an odd depth, the delete is the oldest entry that is retained.
+        "limit": ["put"] * 2 + ["delete"] + ["put"] * (depth - depth % 2),
         "flag": ["put", "put", "purge", "put"][: max(3, depth - 1)],
         "mode": ["put", "delete"],
         "mode.eu": ["put", "delete", "put"][: max(2, depth - 1)],
@@ -202,8 +203,9 @@ async def _check_bucket(cluster: BaseCluster, as_of: Any, seed: int) -> int:
 
 
 def _has_hard_coded_limit(as_of: Any, seed: int) -> bool:
-    """Return whether `as_of` detects trimming at some common limit, implying a hard-coded one."""
-    return any(in_simulation(_detects_trimming, as_of, depth, seed=seed) for depth in COMMON_LIMITS)
+    """Return whether `as_of` detects trimming at only some limits, implying a hard-coded one."""
+    results = {in_simulation(_detects_trimming, as_of, depth, seed=seed) for depth in COMMON_LIMITS}
+    return results == {True, False}
 
 
 async def _detects_trimming(cluster: BaseCluster, as_of: Any, depth: int, _seed: int) -> bool:

@@ -19,6 +19,7 @@ from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed
+from kvcore.lab.checks.sandbox import NeverReturned
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.sim.hosts.views import META
 from kvcourse.exercises.lesson15_membership.experiments import (
@@ -205,12 +206,11 @@ async def _check_endless_copy(cluster: _FaultyCluster, procedure: Any) -> None:
 
 
 async def _check_replacement(cluster: _FaultyCluster, procedure: Any) -> None:
-    deadline = cluster.time() + _LIMIT_SECONDS
     try:
         await call_answer(procedure, cluster, cluster.old, BUCKET, seconds=_LIMIT_SECONDS)
-    except (NatsError, RuntimeError, TimeoutError) as error:
-        if cluster.time() >= deadline:
-            observed, hint = f"still running after {_LIMIT_SECONDS:.0f} s", "never_finishes"
+    except (NatsError, NeverReturned, RuntimeError, TimeoutError) as error:
+        if isinstance(error, NeverReturned):
+            observed, hint = f"never returned: {error}", "never_finishes"
         elif error is cluster.query_error:
             observed, hint = f"raised {type(error).__name__}", "stops_at_error"
         else:

@@ -1,8 +1,8 @@
 """Exercise 16a: validate a release and publish it atomically with compare-and-set.
 
 The check calls the learner's function with invalid releases, concurrent writers, lost requests, lost
-acks and an uncommitted write. After each call, it compares the return value with the bucket's
-contents.
+acks, an uncommitted write and a stale history. After each call, it compares the return value with
+the bucket's contents.
 """
 
 import asyncio
@@ -20,12 +20,14 @@ from nats.js.kv import KeyValue
 from kvcore.cluster import BaseCluster
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
-from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.lab.checks.feedback import Rejected, Verdict, passed
+from kvcore.lab.checks.sandbox import NeverReturned
+from kvcore.lab.checks.simulated_check import call_answer, describe_outcome, in_simulation
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, log_strip
 from kvcourse.exercises.lesson06_partitions.scenarios import (
+    HistoryReader,
     block_next_write,
     entries_of,
     keys_of,
@@ -140,6 +142,7 @@ CASES = (
     ),
 )
 BLOCKED_CASE = PublishCase("a write that never commits causes a rejection", _block_write)
+STALE_CASE = PublishCase("the ack is lost, and one read of the history is stale", _lose_ack)
 
 
 class PublishResult(FrozenStruct):
@@ -170,6 +173,7 @@ class PublishResult(FrozenStruct):
         "unconditional_retry": "After a timeout, you retried without a condition. What happened to the first request?",
         "overlooks_own_write": "The release is stored, but you returned None. Whose write caused your retry to be rejected?",
         "trusts_rejection": "Your update was rejected, but no entry follows `revision`. nats-server also rejects an update while another write to the key is uncommitted. If that write is truncated, what would a retry do?",
+        "trusts_stale_history": "The history that you read had no entry after `revision`, but your release was stored. A history can be empty or lack the latest entries. What should you do until it has one?",
         "checks_only_newest": "Your release was stored, and then another operator published. Does the latest entry tell you whether yours was stored?",
         "error_not_caught": "An exception does not tell the operator whether the release is stored. Which errors should you retry?",
         "parses_rival_value": "The entry after `revision` is a tombstone or not JSON, and your ValueError tells the operator that the release is invalid. Can you recognize your own value without parsing it?",
@@ -184,9 +188,8 @@ def check(learner: Any, seeds: Collection[int]) -> Verdict:
     for seed in seeds:
         in_simulation(_check_cases, learner, CASES, seed=seed)
     for seed in seeds:
-        in_simulation(
-            _check_cases, learner, [BLOCKED_CASE], seed=seed, servers=3, configure=precheck_writes
-        )
+        cases = BLOCKED_CASE, STALE_CASE
+        in_simulation(_check_cases, learner, cases, seed=seed, servers=3, configure=precheck_writes)
     return passed("handles lost requests, lost acks, a concurrent writer and a repeated release")
 
 
@@ -212,22 +215,23 @@ async def _check_cases(
     fixture = await _create_fixture(cluster, seed)
     for number, case in enumerate(cases):
         release = case.release or make_release(V1, V2, 5, by=f"you, {number}")
-        call = await _run_case(fixture, publish, case, release)
+        call = await _run_case(fixture, publish, case, release, seed)
         hint = (
             _diagnose_invalid(call)
             if find_problems(release)
             else _diagnose(call, is_late=bool(case.rival_write) or case.is_overtaken)
         )
-        if hint and case is BLOCKED_CASE and not call.added and not isinstance(call.error, Error):
-            hint = "trusts_rejection"
+        if hint and not isinstance(call.error, Error | TimeoutError):
+            if case is BLOCKED_CASE and not call.added:
+                hint = "trusts_rejection"
+            elif case is STALE_CASE and call.returned is None:
+                hint = "trusts_stale_history"
         if hint:
-            outcome = (
-                type(call.error).__name__ if call.error else f"returned {short_repr(call.returned)}"
-            )
-            stored = ", ".join(map(str, call.stored_revisions))
+            outcome = describe_outcome(call.returned, call.error)
+            stored = " and ".join(f"at rev {revision}" for revision in call.stored_revisions)
             entries = [entry for key in call.keys for entry in await entries_of(fixture.rival, key)]
             raise Rejected(
-                f"{case.description}: {outcome}; {f'stored at {stored}' if stored else 'not stored'}",
+                f"{case.description}: {outcome}; {f'stored {stored}' if stored else 'not stored'}",
                 "ValueError, and nothing stored" if find_problems(release) else REQUIRED,
                 hint=hint,
                 trace=[
@@ -239,12 +243,14 @@ async def _check_cases(
 
 
 async def _run_case(
-    fixture: PublishFixture, publish: Any, case: PublishCase, release: Release
+    fixture: PublishFixture, publish: Any, case: PublishCase, release: Release, seed: int
 ) -> PublishResult:
     revision = (await entries_of(fixture.rival, KEY))[-1].revision
     if case.rival_write:
         await fixture.write_as_rival(case.rival_write)
     before = await entries_of(fixture.rival, KEY)
+    if case is STALE_CASE:
+        fixture.kv.history = HistoryReader(fixture.kv, revision, stale_length=seed % 2)
     answer = call_answer(publish, fixture.kv, dict(release), revision, seconds=CALL_SECONDS)
     task = asyncio.ensure_future(answer)
     fault = asyncio.ensure_future(case.fault(fixture))
@@ -252,8 +258,8 @@ async def _run_case(
     await asyncio.wait([fault], timeout=FAULT_SECONDS)
     fault.cancel()  # it may still be waiting for a write
     error = task.exception()
-    expected: tuple[type[Exception], ...] = (Error, TimeoutError, ValueError)
-    if case is BLOCKED_CASE:
+    expected: tuple[type[Exception], ...] = (Error, NeverReturned, TimeoutError, ValueError)
+    if case in (BLOCKED_CASE, STALE_CASE):
         expected += (IndexError,)  # the answer assumes that an entry follows `revision`
     if error is not None and not isinstance(error, expected):
         raise error
@@ -291,6 +297,8 @@ def _diagnose(call: PublishResult, *, is_late: bool) -> str:
         return "overwrites_rival"
     if len(call.stored_revisions) > 1:
         return "unconditional_retry"
+    if isinstance(call.error, NeverReturned):
+        return "wait"
     if call.error is not None:
         return "parses_rival_value" if isinstance(call.error, ValueError) else "error_not_caught"
     if type(call.returned) is int and 0 < call.returned < call.expected_revision:
@@ -311,7 +319,7 @@ def _diagnose(call: PublishResult, *, is_late: bool) -> str:
 
 
 def _format_entry(entry: KeyValue.Entry) -> str:
-    return f"  {entry.revision:>3}  {entry.key} = {entry.operation or (entry.value or b'').decode(errors='replace')}"
+    return f"  rev {entry.revision:<3} {entry.key} = {entry.operation or (entry.value or b'').decode(errors='replace')}"
 
 
 def _draw_call(call: PublishResult, entries: list[KeyValue.Entry]) -> Picture:

@@ -44,7 +44,8 @@ from kvcourse.exercises.lesson16_fleet.fleet import (
 DONE, ROLLED_BACK, BUSY = "done", "rolled back", "busy"
 STAGES = (5, 50, 100)
 ROLLOUT_SECONDS = 120.0
-SILENT_SECONDS = 16.0
+SILENT_SECONDS = 20.0
+STAGE_SECONDS = 15.0  # ten to wait for a result, and five to roll back
 SETTLE_SECONDS = 3.0
 RECOVERY_SECONDS = 6.0  # five to roll back, and one for the service to notice
 POLL_SECONDS = 0.1
@@ -110,6 +111,7 @@ SCENARIOS = (
         "treats_silence_as_healthy": "Zone c was silent. What did you know of its services when the next stage began?",
         "ignores_earlier_stage": "A service that had passed its stage became unhealthy during the next one. Which services do you watch in each stage?",
         "rolls_back_late": "A service had already reported that it was unhealthy. What was your rollout still waiting for?",
+        "waits_too_long": "Zone c was silent, so its stage had no clear result. How long may a stage wait for one?",
         "no_rollback": "Your rollout has given up, but the bucket still tells some services to run the new configuration. What must you publish?",
         "trial_never_promoted": "Every service runs the new configuration, but it is still `next`. What will they run when another rollout starts?",
         "erases_history": "Entries are missing from the history. A client that has seen revision 5 ignores older ones. How does it learn of the rollback?",
@@ -174,6 +176,8 @@ async def _check_seed(
         required = f"each stage lasts until its services are no longer new, {BAKE_SECONDS:g} s"
     if not hint and not scenario.silent and _recovered_too_late(fleet):
         hint, required = "rolls_back_late", "a rollback within 5 s of the first unhealthy report"
+    if not hint and scenario.silent and _waited_too_long(log):
+        hint, required = "waits_too_long", "a rollback once a stage has had no result for 10 s"
     if not hint:
         return
     outcomes = ", ".join(
@@ -212,6 +216,11 @@ def _advanced_too_early(log: Sequence[KeyValue.Entry]) -> bool:
             if lasted.total_seconds() < BAKE_SECONDS:
                 return True
     return False
+
+
+def _waited_too_long(log: Sequence[KeyValue.Entry]) -> bool:
+    times = [cast("datetime", entry.created).timestamp() for entry in log]
+    return any(end - start > STAGE_SECONDS for start, end in itertools.pairwise(times))
 
 
 def _recovered_too_late(fleet: Fleet) -> bool:
