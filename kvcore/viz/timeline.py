@@ -8,7 +8,6 @@ leader terms, outages, partitions, election timeouts, truncations, votes, nonemp
 ReadIndex confirmations. Heartbeats are only counted. Snapshots are omitted.
 """
 
-import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
@@ -256,4 +255,7 @@ def _label_message(message: TracedMessage, group: str) -> str:
 
 
 def _label_band(partition: Trace) -> str:
-    return "partition: " + " ‖ ".join(map(shlex.join, sides_of(partition)))
+    sides = [
+        [f'"{name}"' if " " in name else name for name in side] for side in sides_of(partition)
+    ]
+    return "partition: " + " ‖ ".join(map(" ".join, sides))

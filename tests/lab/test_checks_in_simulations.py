@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.lab import check, show_trace
+from kvcore.lab import check, replay, show_trace
+from kvcore.lab.checks.sandbox import NeverReturned
 from tests.support.grading import SAMPLE
 from tests.support.kernel import Kernel
 
@@ -71,6 +72,8 @@ def test_time_limit_of_check_is_no_timeout_of_answer(timeout, hint, observed):
     assert result.hint_id == hint
     assert result.verdict.observed.startswith(observed)
     assert "watcher.updates(timeout=timeout)" in result.text
+    with pytest.raises(TimeoutError if timeout else NeverReturned):
+        replay("91d")
 
 
 @pytest.fixture(scope="module")

@@ -58,7 +58,7 @@ _Coroutine: TypeAlias = Coroutine[object, object, object]
 
 
 class NeverReturned(Exception):  # noqa: N818 - learners read this name
-    """A check stopped waiting for a call. It is no `TimeoutError`, which an answer may raise."""
+    """A check stopped waiting for a call. A `TimeoutError` is always the answer's own."""
 
 
 class Failure(FrozenStruct):
@@ -313,8 +313,9 @@ def _run_limited(
 
 
 def _describe_error(error: BaseException) -> str:
-    name = "never returned" if isinstance(error, NeverReturned) else type(error).__name__
-    return f"{name}: {error}".removesuffix(": ")
+    if isinstance(error, NeverReturned):
+        return str(error)
+    return f"{type(error).__name__}: {error}".removesuffix(": ")
 
 
 def _build_timeout_failure(limiter: _TimeLimiter, error: BaseException | None) -> Failure:

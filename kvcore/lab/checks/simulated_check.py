@@ -89,7 +89,7 @@ async def call_answer(
     except TimeoutError as error:
         if limit.expired():
             raise sandbox.NeverReturned(
-                f"still running after {seconds:g} simulated seconds"
+                f"never returned in {seconds:g} simulated seconds"
             ) from error
         raise
 

@@ -27,7 +27,7 @@ class KeyRequest(FrozenStruct):
 
     @property
     def key_label(self) -> str:
-        """The key as pictures and traces show it: "rev 7" for "#7", which there is a Raft index."""
+        """The key for pictures and traces, which write "#7" as "rev 7"."""
         return self.key.replace("#", "rev ")
 
 

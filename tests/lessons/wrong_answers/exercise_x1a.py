@@ -188,7 +188,7 @@ async def save_named_after_four_digits(kv, html, css, revision):
     return await _switch_pointer(kv, version, revision)
 
 
-@wrong_answer(hint="reports_timeout_as_rejection", part="save_page")
+@wrong_answer(hint="guesses_after_timeout", part="save_page")
 async def save_returns_false_after_timeout(kv, html, css, revision):
     try:
         return await save_with_random_version(kv, html, css, revision)

@@ -428,16 +428,10 @@ def check_higher_term_reply(factory: Callable[..., Any], seed: int) -> Iterator[
     group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
     yield group
     group.elect("a", "b")
-    group.restart("a")
-    group.elect("a", "b")  # Now a's log is long enough to backtrack in.
-    group.drop()
     term = group.state("a").hard.term
     group.inject("a", AppendReply("c", term + 1, is_success=False, index=0))
     observed = f"a leads term {term}, c replies that it is in term {term + 1}, and a still leads"
     expect(not group.is_leader("a"), observed, "it steps down", "never_steps_down")
-    has_sent = any(isinstance(m, AppendEntries) and m.term > term for _, m in group.in_flight)
-    observed = f"a steps down, and then sends an AppendEntries in term {term + 1}"
-    expect(not has_sent, observed, "only a term's leader sends one", "sends_after_stepping_down")
 
 
 def check_catch_up(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -488,7 +482,7 @@ def check_old_leader_keeps_timer(factory: Callable[..., Any], seed: int) -> Iter
 
 
 def check_commit_after_election(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    """Check that winning an election commits nothing."""
+    """Check that winning an election commits nothing, and that a deposed leader stops sending."""
     group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
     yield group
     group.elect("a", "b")
@@ -498,6 +492,12 @@ def check_commit_after_election(factory: Callable[..., Any], seed: int) -> Itera
     group.elect("a", "b")
     observed = f"a wins an election and commits entry {group['a'].commit}, which only a has"
     expect(group["a"].commit <= 1, observed, "no commit yet", "commits_log_on_election")
+    term = group["a"].term + 1
+    group.drop()
+    group.inject("a", AppendReply("c", term, is_success=False, index=0))
+    has_sent = any(isinstance(m, AppendEntries) and m.term == term for _, m in group.in_flight)
+    observed = f"a learns of term {term} from a rejection, and sends an AppendEntries in that term"
+    expect(not has_sent, observed, "only a term's leader sends one", "sends_after_stepping_down")
 
 
 def _send_uncommitted_entries(group: RaftHarness) -> None:

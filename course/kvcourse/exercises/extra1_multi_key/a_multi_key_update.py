@@ -26,6 +26,7 @@ from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.check_diagrams import defer_interleaving
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
+from kvcore.lab.checks.sandbox import NeverReturned
 from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.player.call_text import describe
 from kvcore.sim.interleavings import Interleavings
@@ -71,7 +72,7 @@ MAX_SAMPLE_REQUESTS = 300
         "part_names_collide": "Two saves chose the same key for different contents, so the loser overwrote the winner's part. What makes a name unique without coordination?",
         "unconditional_pointer": "You replaced a page that your caller had never seen. Which revision must the pointer still have when you switch it?",
         "mishandles_rejection": "The server rejected the pointer update, as it should. What must save_page return then?",
-        "reports_timeout_as_rejection": "The update timed out, so it may still be stored. False tells your caller that the server rejected it. Which exception alone means that?",
+        "guesses_after_timeout": "The update timed out, so its outcome is unknown. True and False both tell your caller that you know it. Which exception alone means that the server rejected the update?",
         "never_finishes": "Your code kept sending requests. Can a retry with the same revision ever succeed?",
     },
     compare="Random names make every attempt independent. Content hashes let versions share an unchanged part, as in Git. In both, a part never changes once written, and the pointer update is the commit point.",
@@ -399,12 +400,12 @@ async def _check_timeout(site: _Site) -> None:
     """After a timeout, a save may raise any exception, or retry and succeed."""
     site.lose_pointer_update()
     [result] = await asyncio.gather(site.save("A", NEW_PAGES["A"]), return_exceptions=True)
-    situation = f"A's update of the pointer times out, and A returns {_describe_result(result)}"
-    if result is False:
-        raise site.fail(situation, "False only after a rejection", "reports_timeout_as_rejection")
-    if result is True:
-        expected = (*NEW_PAGES["A"], await site.read_pointer_revision())
-        site.require_page(await site.load(), [expected], situation)
+    if isinstance(result, NeverReturned):
+        raise result
+    is_stored = await site.read_pointer_revision() != site.revision
+    if result is False or (result is True and not is_stored):
+        observed = f"A's update of the pointer times out, and A returns {result}"
+        raise site.fail(observed, "an exception, or a successful retry", "guesses_after_timeout")
 
 
 async def _check_write_order(site: _Site) -> None:

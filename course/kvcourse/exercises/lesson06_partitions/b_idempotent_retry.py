@@ -60,7 +60,7 @@ class StoreOnceCall(Struct):
     error: Exception | None = None
     exchanges: list[Exchange] = []
     stale_length: int | None = None  # see `HistoryReader`
-    has_read_successor: bool = False
+    has_read_successor: bool | None = None  # None if it read no history
 
     @property
     def value(self) -> bytes:
@@ -85,7 +85,7 @@ class StoreOnceCall(Struct):
         "overlooks_own_write": "Another write to the key caused the rejection. Could that have been your own earlier request?",
         "trusts_rejection": "Your update was rejected, but no entry follows `revision`. nats-server also rejects an update while another write to the key is uncommitted. If that write is truncated, what would a retry do?",
         "trusts_stale_history": "The history that you read had no entry after `revision`, but your value was stored. A history can be empty or lack the latest entries. What should you do until it has one?",
-        "overlooks_successor": "You read the entry that follows `revision`, and it decides the outcome. All keys share one sequence, so it need not be at `revision + 1`. How do you find it, and what do you return?",
+        "overlooks_successor": "The key has an entry after `revision`, which decides the outcome. Does your code find that entry, compare its value and return? All keys share one sequence, so the entry need not be at `revision + 1`.",
         "checks_only_newest": "Your value is not the newest one. Was it stored, and then replaced by another?",
         "assumes_success": "You returned a revision, but your value was never stored. Which reply confirmed the write?",
         "wrong_return_value": "Return the revision of your value as an int, or None.",
@@ -228,13 +228,18 @@ async def _record_call(
         f"you at {call.server}", "update", call.key, call.value, call.revision, scenario.now
     )
     arguments = (kv, call.key, call.value, call.revision)
+    seconds = CALL_SECONDS if call.stale_length is None else 2 * CALL_SECONDS  # one more backoff
     try:
         call.result = await _limit_requests(
-            call_answer(store_once, *arguments, seconds=CALL_SECONDS), wire
+            call_answer(store_once, *arguments, seconds=seconds), wire
         )
     except (nats.errors.Error, TimeoutError, NeverReturned) as error:
         call.error = error
-    call.exchanges, call.has_read_successor = list(wire.exchanges), reader.has_returned_successor
+    except (IndexError, ValueError) as error:
+        if call.stale_length is None or reader.had_successor is not False:
+            raise
+        call.error = error  # the answer assumes that the history is complete
+    call.exchanges, call.has_read_successor = list(wire.exchanges), reader.had_successor
     if type(call.result) is int:
         history.ok(call.number, scenario.now, call.result)
     elif call.error is None:
@@ -251,7 +256,7 @@ async def _limit_requests(work: Any, wire: ExchangeRecorder) -> object:
     if not task.done():
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
-        raise NeverReturned(f"still running after {MAX_REQUESTS} requests")
+        raise NeverReturned(f"never returned in {MAX_REQUESTS} requests")
     return task.result()
 
 
@@ -324,11 +329,13 @@ def _choose_hint(
     if len(stored_revisions) > 1 or (stored_revisions and not is_next_entry):
         return "unconditional_retry" if _has_put(call) else "retries_on_new_revision"
     if isinstance(call.error, NeverReturned):
-        if call.has_read_successor:
-            return "overlooks_successor"
-        return "no_backoff" if len(call.exchanges) >= MAX_REQUESTS else "never_returns"
+        if len(call.exchanges) >= MAX_REQUESTS and not call.has_read_successor:
+            return "no_backoff"
+        is_decided = call.has_read_successor or (later_entries and _was_rejected(call))
+        return "overlooks_successor" if is_decided else "never_returns"
     if call.error is not None:
-        return "error_not_caught"
+        is_stale = isinstance(call.error, IndexError | ValueError)
+        return "trusts_stale_history" if is_stale else "error_not_caught"
     if call.result is not None and type(call.result) is not int:
         return "wrong_return_value"
     if call.result is None:
@@ -344,14 +351,14 @@ def _choose_hint_for_none(
     """Return the hint key for a call that returned None, or None if that was justified."""
     answers = [describe(exchange) for exchange in call.exchanges]
     has_read = any("CONSUMER" in e.subject or ".GET." in e.subject for e in call.exchanges)
-    is_rejected = any("wrong last" in reply.answer for reply in answers)
+    is_rejected = _was_rejected(call)
     if not is_stored and later_entries and (has_read or is_rejected):
         return None
     if is_rejected and not later_entries:
         return "trusts_rejection"
     if has_read and not is_stored:
         return "gives_up_early"
-    if not call.has_read_successor and any("CONSUMER" in e.subject for e in call.exchanges):
+    if call.has_read_successor is False:
         return "trusts_stale_history"
     if has_read and later_entries[-1].value != call.value:
         return "checks_only_newest"
@@ -366,6 +373,10 @@ def _choose_hint_for_none(
         if any(reply.outcome == "unknown" for reply in answers)
         else "gives_up_early"
     )
+
+
+def _was_rejected(call: StoreOnceCall) -> bool:
+    return any("wrong last" in describe(exchange).answer for exchange in call.exchanges)
 
 
 def _has_put(call: StoreOnceCall) -> bool:

@@ -83,23 +83,22 @@ class PartitionScenario:
 
 
 class HistoryReader:
-    """A replacement for `kv.history` that notes whether it has returned an entry after `revision`.
+    """A replacement for `kv.history` that notes whether its last read had an entry after `revision`.
 
-    With `stale_length`, the first read that has such an entry returns only that many old entries,
-    as a lagging replica of nats-server can.
+    With `stale_length`, the first read that would have such an entry returns only that many old
+    entries, as a lagging replica of nats-server can.
     """
 
     def __init__(self, kv: KeyValue, revision: int, stale_length: int | None = None) -> None:
         self._read, self._revision, self._stale_length = kv.history, revision, stale_length
-        self.has_returned_successor = False
+        self.had_successor: bool | None = None  # None before the first read
 
     async def __call__(self, key: str) -> list[KeyValue.Entry]:
         """Return the key's entries, oldest first."""
         entries: list[KeyValue.Entry] = await self._read(key)
         if entries[-1].revision > self._revision:
-            length, self._stale_length = self._stale_length, None
-            self.has_returned_successor |= length is None
-            return entries[:length]
+            entries, self._stale_length = entries[: self._stale_length], None
+        self.had_successor = any(entry.revision > self._revision for entry in entries)
         return entries
 
 

@@ -210,7 +210,7 @@ async def _check_replacement(cluster: _FaultyCluster, procedure: Any) -> None:
         await call_answer(procedure, cluster, cluster.old, BUCKET, seconds=_LIMIT_SECONDS)
     except (NatsError, NeverReturned, RuntimeError, TimeoutError) as error:
         if isinstance(error, NeverReturned):
-            observed, hint = f"never returned: {error}", "never_finishes"
+            observed, hint = str(error), "never_finishes"
         elif error is cluster.query_error:
             observed, hint = f"raised {type(error).__name__}", "stops_at_error"
         else:
