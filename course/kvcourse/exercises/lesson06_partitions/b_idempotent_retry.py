@@ -236,10 +236,10 @@ async def _record_call(
     except (nats.errors.Error, TimeoutError, NeverReturned) as error:
         call.error = error
     except (IndexError, ValueError) as error:
-        if call.stale_length is None or reader.had_successor is not False:
+        if call.stale_length is None or reader.has_read_successor is not False:
             raise
         call.error = error  # the answer assumes that the history is complete
-    call.exchanges, call.has_read_successor = list(wire.exchanges), reader.had_successor
+    call.exchanges, call.has_read_successor = list(wire.exchanges), reader.has_read_successor
     if type(call.result) is int:
         history.ok(call.number, scenario.now, call.result)
     elif call.error is None:
