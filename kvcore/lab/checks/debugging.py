@@ -81,8 +81,8 @@ def _find_own_error(error: BaseException) -> BaseException | None:
     for cause in walk_causes(error):
         if isinstance(cause, Rejected | CustomCodeError):
             continue
-        is_settled = isinstance(error, sandbox.NeverReturned)  # Its cause is asyncio's timeout.
-        if isinstance(cause, Exception | KeyboardInterrupt) and not is_settled:
+        is_time_limit = isinstance(error, sandbox.NeverReturned)  # Hide asyncio's TimeoutError.
+        if isinstance(cause, Exception | KeyboardInterrupt) and not is_time_limit:
             error = cause  # After a timeout, only its CancelledError has the learner's frames.
         if traceback := strip_library_frames(cause.__traceback__):
             return error.with_traceback(traceback)
