@@ -67,7 +67,7 @@ def test_error_trace_includes_protocol_messages(capsys):
     ("timeout", "hint", "observed"),
     [(None, "91d.wait", "never returned"), (1, "91d.error", "TimeoutError")],
 )
-def test_time_limit_of_check_is_no_timeout_of_answer(timeout, hint, observed):
+def test_distinguishes_time_limit_from_answers_timeout(timeout, hint, observed):
     result = check("91d", partial(waits, timeout=timeout))
     assert result.hint_id == hint
     assert result.verdict.observed.startswith(observed)

@@ -146,7 +146,7 @@ class ElectionsNeverComparesLogs(_Base):
 @wrong_answer(hint="votes_for_rival")
 class ElectionsYieldsToSmallerName(_Base):
     def on_request_vote(self, request, now):
-        if self.voted_for == self.me > request.sender and not self.leader:
+        if self.voted_for == self.me and request.sender < self.me and not self.leader:
             self.voted_for = request.sender
         super().on_request_vote(request, now)
 
