@@ -82,3 +82,10 @@ class ReplicationRepliesWithCount(_Base):
         self.log += [entry for entry in message.entries if entry.index > len(self.log)]
         count = len(message.entries)
         self.send(message.sender, AppendReply(self.me, self.term, is_success=True, index=count))
+
+
+@wrong_answer(hint="sends_no_heartbeat")
+class ReplicationSendsNoHeartbeats(_Base):
+    def send_entries(self, follower):
+        if self.next[follower] <= len(self.log):
+            super().send_entries(follower)

@@ -1,5 +1,7 @@
 """Wrong answers to exercise b3b."""
 
+from msgspec.structs import replace
+
 from kvcore.raft.custom import AppendReply
 from kvcourse.exercises.build3_replication.b_commit import ReplicationCountsForEachIndex
 from tests.support.wrong_answers import wrong_answer
@@ -93,3 +95,34 @@ class ReplicationUpdatesOnlyMatch(_Base):
     def on_append_reply(self, reply):
         super().on_append_reply(reply)
         self.next[reply.sender] = 2
+
+
+@wrong_answer(hint="commits_on_minority")
+class ReplicationCountsDuplicateAcks(_Base):
+    acks = ()
+
+    def on_append_reply(self, reply):
+        super().on_append_reply(reply)
+        self.acks += (reply.index,)
+        if 1 + self.acks.count(reply.index) >= self.quorum_size():
+            self.commit = reply.index
+
+
+@wrong_answer(hint="commits_wrong_index")
+class ReplicationCommitsOnlyLastEntry(_Base):
+    def on_append_reply(self, reply):
+        if reply.index == len(self.log):
+            super().on_append_reply(reply)
+
+
+@wrong_answer(hint="follower_never_commits")
+class ReplicationHeartbeatLacksCommit(_Base):
+    def send(self, to, message):
+        is_heartbeat = self.leader == self.me and not message.entries
+        super().send(to, replace(message, commit=0) if is_heartbeat else message)
+
+
+@wrong_answer(hint="follower_never_commits")
+class ReplicationCommitsOnlyOnHeartbeat(_Base):
+    def on_append(self, message):
+        super().on_append(replace(message, commit=0) if message.entries else message)

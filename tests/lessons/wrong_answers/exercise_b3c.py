@@ -118,3 +118,20 @@ class ReplicationCommitsLogAtStartup(_Base):
     def __init__(self, start):
         super().__init__(start)
         self.commit = len(self.log)
+
+
+@wrong_answer(hint="backtracks_too_far")
+class ReplicationDecrementsWithoutBound(_Base):
+    def on_append_reply(self, reply):
+        if reply.is_success:
+            super().on_append_reply(reply)
+        else:
+            self.next[reply.sender] -= 1
+
+
+@wrong_answer(hint="match_index_decreases")
+class ReplicationRejectionLowersMatch(_Base):
+    def on_append_reply(self, reply):
+        super().on_append_reply(reply)
+        if not reply.is_success:
+            self.match[reply.sender] = reply.index

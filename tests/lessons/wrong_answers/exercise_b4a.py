@@ -101,3 +101,28 @@ class ElectionsStaysInItsTerm(_Base):
 class ElectionsSendsInvalidMessage(_Base):
     def send_reply(self, request, is_granted):
         self.send(request.sender, request.sender)
+
+
+@wrong_answer(hint="votes_twice")
+class ElectionsDenialClearsVote(_Base):
+    def on_request_vote(self, request, now):
+        self.voted_for = request.sender if self.can_grant(request) else ""
+        self.send_reply(request, bool(self.voted_for))
+
+
+@wrong_answer(hint="missing_vote_reply")
+class ElectionsRepliesInRequestTerm(_Base):
+    def send_reply(self, request, is_granted):
+        self.send(request.sender, VoteReply(self.me, request.term, is_granted))
+
+
+@wrong_answer(hint="ignores_newer_term")
+class ElectionsAdvancesOneTerm(_Base):
+    def become_follower(self, term):
+        super().become_follower(self.term + 1)
+
+
+@wrong_answer(hint="rejects_equal_log")
+class ElectionsRejectsLongerLog(_Base):
+    def is_up_to_date(self, request):
+        return super().is_up_to_date(request) and request.last_index <= len(self.log)

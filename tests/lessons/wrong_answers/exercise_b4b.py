@@ -157,3 +157,10 @@ class ElectionsFreesVoteAfterDenial(_Base):
         if not reply.is_granted and self.voted_for == self.me and not self.leader:
             self.voted_for = ""
         super().on_vote_reply(reply, now)
+
+
+@wrong_answer(hint="wrong_last_entry")
+class ElectionsSendsLastCommittedEntry(_Base):
+    def build_request(self):
+        entry = self.log[max(self.commit, 1) - 1]
+        return RequestVote(self.me, self.term, entry.index, entry.term)

@@ -687,3 +687,61 @@ class RaftCommitsUnverifiedAfterEntries(_Base):
         if is_success and message.entries:
             self.commit = max(self.commit, min(message.commit, len(self.log)))
         super().send_reply(message, is_success=is_success, index=index)
+
+
+@wrong_answer(hint="commits_wrong_index")
+class RaftCommitsOnlyLastEntry(_Base):
+    def advance_commit(self):
+        if len(self.log) in self.match.values():
+            super().advance_commit()
+
+
+@wrong_answer(hint="never_steps_down")
+class RaftLeaderIgnoresVoteReplies(_Base):
+    def step(self, message, now):
+        if self.leader != self.me or not isinstance(message, VoteReply):
+            super().step(message, now)
+
+
+@wrong_answer(hint="follows_old_leader")
+class RaftNamesOldLeader(_Base):
+    def on_append(self, message, now):
+        self.leader = message.sender
+        super().on_append(message, now)
+
+
+@wrong_answer(hint="follows_old_leader")
+class RaftRepliesInMessageTerm(_Base):
+    def send_reply(self, message, *, is_success, index):
+        self.send(message.sender, AppendReply(self.me, message.term, is_success, index))
+
+
+@wrong_answer(hint="votes_twice")
+class RaftLoserClearsVote(_Base):
+    def on_append(self, message, now):
+        if self.votes and message.term == self.term:
+            self.become_follower(message.term)
+        super().on_append(message, now)
+
+
+@wrong_answer(hint="keeps_old_match_index")
+class RaftClampsOldMatchIndex(_Base):
+    def on_vote_reply(self, reply, now):
+        match = {name: min(index, len(self.log)) for name, index in self.match.items()}
+        super().on_vote_reply(reply, now)
+        self.match |= match
+
+
+@wrong_answer(hint="acks_unverified_entries")
+class RaftKeepsAckAcrossCampaign(_Base):
+    acked = 0
+
+    def step(self, message, now):
+        if message.term > self.term:
+            self.acked = 0
+        super().step(message, now)
+
+    def send_reply(self, message, *, is_success, index):
+        if is_success:
+            index = self.acked = max(self.acked, index)
+        super().send_reply(message, is_success=is_success, index=index)

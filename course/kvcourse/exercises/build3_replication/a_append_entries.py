@@ -28,6 +28,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
     ),
     wrong={
         "sends_no_entries": "The leader has a new entry and its heartbeat was due, but it sent no entries to this follower. Which method should send them?",
+        "sends_no_heartbeat": "A follower that has every entry still needs the leader's commit index. What does send_entries send when there is nothing new?",
         "swaps_message_fields": "Is each value in its place? AppendEntries(me, term, previous_index, previous_term, entries, commit)",
         "ignores_append_reply": "The follower reported its progress. What must on_append_reply update so that the next message continues from there?",
         "wrong_previous_index": "The first entry to send is next[follower], and `previous_index` is the index before it. Which of the two is off? Remember that log[0] is entry 1.",
@@ -72,10 +73,9 @@ def _check_leader(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarnes
     )
     group.time_out("a")
     heartbeats = [msg for msg in group.pending("a", "b") if isinstance(msg, AppendEntries)]
-    observed = "b has acknowledged every entry, but a resends entries"
-    expect(
-        not heartbeats[-1].entries, observed, "a message without entries", "ignores_append_reply"
-    )
+    observed, required = "b has acknowledged every entry, and a", "a message without entries"
+    expect(bool(heartbeats), f"{observed} sends no heartbeat", required, "sends_no_heartbeat")
+    expect(not heartbeats[-1].entries, f"{observed} resends some", required, "ignores_append_reply")
     observed = (
         f"a sends term={heartbeats[-1].term} and previous_term={heartbeats[-1].previous_term}"
     )

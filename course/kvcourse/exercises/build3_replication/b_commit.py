@@ -34,6 +34,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
         "commits_on_append": "The entry is committed, but only the leader has it. What happens if the leader's disk is destroyed?",
         "commits_on_minority": "Only a minority has this entry. Does the leader count the servers that have it, each only once, before it commits?",
         "waits_for_all_replicas": "More than half of the servers had this entry, counting the leader. If another server is down, must a client wait until it is repaired?",
+        "commits_wrong_index": "A reply can arrive after the leader has appended more entries. What is the highest index that a majority has?",
         "treats_half_as_majority": "Two of four is not a majority: the other two could commit something else.",
         "follower_never_commits": "The leader has committed an entry, and a follower has it, too. How does the follower learn that it is committed?",
         "announces_wrong_commit": "The leader announced an uncommitted entry as committed. Which index belongs in the last field of AppendEntries?",
@@ -57,6 +58,8 @@ def _check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[R
         index = group.put("a", "x=1")
         for count, follower in enumerate(names, start=1):
             if follower != "a":
+                if seed % 2 == 0:  # The follower acknowledges the entry twice.
+                    group.deliver("a", follower, duplicate=True)
                 group.exchange("a", follower)
             is_committed, has_majority = index in group.committed, 2 * count > len(names)
             observed = f"{count} of {len(names)} servers have the entry, and it is"
@@ -83,6 +86,24 @@ def _check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[R
                 expect(
                     announced < index, observed, f"at most {index - 1}", "announces_wrong_commit"
                 )
+    expect_commit_of_acked_entry(group)
+    group.replicate("a")
+    commit = group["a"].commit
+    observed = f"a has committed entry {commit}, and its heartbeats don't tell b"
+    expect(group["b"].commit == commit, observed, f"commit={commit}", "follower_never_commits")
+
+
+def expect_commit_of_acked_entry(group: RaftHarness) -> None:
+    """Let a append another entry while b's ack is in flight. The two must be a majority."""
+    group.replicate("a")
+    group.put("a", "y=2")
+    group.time_out("a")
+    group.deliver("a", "b")
+    last = group.put("a", "z=3")
+    group.deliver("b", "a")
+    acked, commit = group["b"].last_index, group["a"].commit
+    observed = f"a has {last} entries, b acknowledges {acked}, and a's commit is {commit}"
+    expect(commit == acked, observed, f"a's commit is {acked}", "commits_wrong_index")
 
 
 def _reject_late_commit(group: RaftHarness, index: int, majority: int) -> NoReturn:
@@ -109,7 +130,11 @@ def _check_follower_commit(factory: Callable[..., Any], seed: int) -> Iterator[R
     commit = group.consensus("b").commit
     observed = f"b received entry {index}, which a has not committed yet; b's commit is {commit}"
     expect(commit < index, observed, f"at most {index - 1}", "follower_commits_early")
-    group.replicate("a")
+    group.exchange("a", "b")
+    if seed % 2 == 0:  # The commit index arrives with an entry instead of a heartbeat.
+        group.put("a", "y=2")
+    group.time_out("a")
+    group.deliver("a", "b")
     commit = group.state("b").commit
     observed = f"the leader has committed entry {index}, and told b; b's commit is {commit}"
     expect(commit == index, observed, f"b's commit is {index}", "follower_never_commits")

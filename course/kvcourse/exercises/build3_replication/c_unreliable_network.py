@@ -37,6 +37,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
         "truncates_on_old_message": "A delayed message removed entries that this follower had acknowledged. Does a shorter message say anything about later entries?",
         "counts_unacked_entries": "The follower replied to an older message and never received this entry. Which index does its reply contain?",
         "fails_to_backtrack": "The follower reported that its log is shorter than the leader assumed. What should the leader send next?",
+        "backtracks_too_far": "Several rejections can be in flight at once. Every server has entry 1: what is the lowest valid next index?",
         "match_index_decreases": "A delayed reply has a lower index. Does the follower really have fewer entries now?",
         "commit_index_decreases": "A committed entry stays committed. Neither a delayed message nor the first reply after a restart may lower the commit index.",
         "replicas_never_converge": "Once messages stop being lost, every replica should catch up quickly.",
@@ -83,7 +84,7 @@ def _check_log_gap(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarne
     expect(is_rejected, "b sends no rejection", required, "accepts_log_gap")
     group.inject("b", AppendEntries("a", 1, 5, 1, (), 3))
     reply = [msg for msg in group.pending("b", "a") if isinstance(msg, AppendReply)][-1]
-    observed = f"b's log ends at entry 3, and b rejects with index={reply.index}"
+    observed = f"b's log ends at entry 3, and b replies with index={reply.index}"
     expect(reply.index == 3, observed, "index=3", "wrong_reply_index")
 
 
@@ -152,7 +153,7 @@ def _check_delayed_reply(factory: Callable[..., Any], seed: int) -> Iterator[Raf
         group.put("a", text)
     group.replicate("a")
     before = group.consensus("a").match["b"]
-    group.inject("a", old)
+    group.inject("a", old if seed % 2 else AppendReply("b", 1, is_success=False, index=index))
     after = group.consensus("a").match["b"]
     observed = f"match['b'] was {before}, a delayed reply arrived, and it is {after}"
     expect(after >= before, observed, f"{before}, as before", "match_index_decreases")
@@ -169,6 +170,8 @@ def _check_catch_up(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarn
     group.crash("a")
     group.restart("a")  # a forgets its next and match indexes
     group.restart("b")
+    for _ in range((seed - 1) % 8):  # b rejects each of these heartbeats
+        group.time_out("a")
     for _ in range(4):
         group.replicate("a")
     commands = ", ".join(group.commands("b")) or "no commands"

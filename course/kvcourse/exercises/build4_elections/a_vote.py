@@ -28,12 +28,12 @@ from kvcourse.exercises.build4_elections.replica import Replica
         "is_granted = request.term == self.term and self.voted_for in ('', request.sender) and (request.last_term, request.last_index) >= (self.log[-1].term, len(self.log)). become_follower: self.term, self.voted_for, self.leader = term, '', ''.",
     ),
     wrong={
-        "votes_twice": "Two candidates got this server's vote in one term. Both may now have a majority.",
+        "votes_twice": "Two candidates got this server's vote in one term. Do you check voted_for, and clear it only in a new term?",
         "vote_not_persisted": "The server voted, restarted, and voted for another candidate in the same term. Which attributes are persisted?",
         "ignores_candidate_log": "The candidate's log lacks an entry that this voter has. It may be committed: what happens to it when this candidate leads?",
         "prefers_longer_log": "A longer log is not always more up to date: an old leader may have many unreplicated entries. Compare the terms of the last entries first.",
         "ignores_log_length": "Both logs end in the same term, and the candidate's is shorter. Which of the two may have entries that the other lacks?",
-        "rejects_equal_log": "The logs are equal and the server has not voted in this term, but it denied the vote. Is your comparison too strict? Without a vote, voted_for is '', not None.",
+        "rejects_equal_log": "The candidate's log is up to date, and the server has not voted in this term, but it denied the vote. Is your comparison too strict? Without a vote, voted_for is '', not None.",
         "ignores_newer_term": "A server that sees a higher term must adopt it. What must become_follower(term) change?",
         "keeps_vote_across_terms": "This is a new term, and the server has not voted in it. What has it kept from the last one?",
         "records_denied_vote": "The server denied the first candidate, but still used up its vote. When do you set self.voted_for?",
@@ -46,7 +46,7 @@ from kvcourse.exercises.build4_elections.replica import Replica
 def check(elections: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Send one voter requests with various terms and logs."""
     run_schedules(SCHEDULES, elections, seeds, check.wrong)
-    return passed("12 candidates: later and earlier terms, longer and shorter logs")
+    return passed("candidates with later and earlier terms, and with longer and shorter logs")
 
 
 class _Voter:
@@ -67,6 +67,8 @@ class _Voter:
         group.record(f"  c replies: {describe_message(replies[0])}")
         observed = f"{candidate} asks c in term {term}, and c replies in term {replies[0].term}"
         expect(replies[0].term >= term, observed, f"in term {term}", "ignores_newer_term")
+        required = f"c's own term, {group['c'].term}"
+        expect(replies[0].term >= group["c"].term, observed, required, "missing_vote_reply")
         return replies[0].is_granted
 
 
@@ -98,7 +100,7 @@ def check_voting_rules(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
     expect(not group["c"].leader, observed, "no leader yet in this term", "ignores_newer_term")
     required = "denied: it has voted for b in this term"
     expect(
-        request_vote("a", term + 1, last) is not True,
+        not any(request_vote("a", term + 1, last) for _ in range(2)),  # a denial frees no vote
         f"c votes for b and for a in term {term + 1}",
         required,
         "votes_twice",
@@ -147,6 +149,9 @@ def check_voting_rules(factory: Callable[..., Any], seed: int) -> Iterator[RaftH
         "granted: b's last entry is of a later term",
         "prefers_longer_log",
     )
+    is_granted = request_vote("b", term + 8, (last[0], last[1] + 1))  # c has missed two terms
+    observed = f"b's log ends with entry {last[1] + 1} of term {last[0]}; {voter_log}; c rejects b"
+    expect(is_granted is True, observed, "granted: b has every entry of c", "rejects_equal_log")
 
 
 def check_denial_keeps_vote(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:

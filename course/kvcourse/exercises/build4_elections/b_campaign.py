@@ -37,7 +37,7 @@ MAX_REPEATED_REQUESTS = 100  # A candidate may resend its requests before it sta
         "missing_vote_request": "The election timer expired, but a server received no RequestVote. Which servers must be asked?",
         "term_not_incremented": "The candidate's term may already have a leader. Which term should it campaign in?",
         "missing_self_vote": "The candidate could still vote for another server in this term. Who should get its vote?",
-        "votes_for_rival": "A candidate has already voted in its term, for itself. A second vote could give the term two leaders. What must on_request_vote check before it grants a vote?",
+        "votes_for_rival": "A candidate has already voted in its term, for itself. A second vote could give the term two leaders. Does on_request_vote check voted_for? Does that vote survive a denial and a restart?",
         "wrong_last_entry": "Voters compare logs. Send the index of your last entry, then that entry's term.",
         "leads_without_majority": "The server became leader without a majority. The others could elect a second leader in this term.",
         "waits_for_all_votes": "The candidate had a majority. Does it count its own vote? If another server is down, must the group wait for it?",
@@ -64,6 +64,8 @@ def check_campaign(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarne
     group.campaign("a", "b")
     group.put("a", "x=1")
     group.replicate("a")
+    if seed % 2 == 0:
+        group.restart("b")  # b forgets that its last entry is committed
     before = group.state("b")
     group.drop()
     group.time_out("b")

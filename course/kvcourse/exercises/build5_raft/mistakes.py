@@ -1,5 +1,6 @@
 """The schedules of exercise b5a, and a hint for each bug that they detect."""
 
+from kvcourse.exercises.build3_replication import b_commit as commits
 from kvcourse.exercises.build3_replication.run_schedule import Schedule
 from kvcourse.exercises.build4_elections import a_vote as votes
 from kvcourse.exercises.build4_elections import b_campaign as campaigns
@@ -37,7 +38,6 @@ MILESTONES: dict[str, tuple[Schedule, ...]] = {
     ),
     "leader changes": (
         schedules.check_old_term_replies,
-        schedules.check_match_index_reset,
         schedules.check_commit_after_restart,
         schedules.check_commit_after_election,
         schedules.check_log_mismatch,
@@ -51,6 +51,7 @@ MILESTONES: dict[str, tuple[Schedule, ...]] = {
         schedules.check_rejection_is_no_ack,
         schedules.check_stale_rejections,
         schedules.check_longer_log_rejection,
+        schedules.check_match_index_reset,  # Its hint assumes that backtracking works.
         schedules.check_old_leader_keeps_timer,
     ),
     "random faults": (
@@ -67,6 +68,7 @@ HINTS = ELECTION_HINTS | {
     "inherits_replica": "Replica already has the replication and the event handling that you write here. Inherit RaftMemberBase instead, and paste your own methods from Builds 3 and 4 into the class.",
     "follower_lacks_leader": "A server passes its clients' requests to the leader, so it must know which server that is. Which message tells a follower what to store in self.leader?",
     "elects_two_leaders": "Two servers lead in one term. Can a server vote twice in a term, or a candidate count a vote that it should not?",
+    "never_steps_down": "This leader saw a higher term and did not step down. Does step call become_follower(term) for every type of message? What must that method reset?",
     "leadership_not_reported": "The candidate has a majority, but kvcore sees no leader. What is self.leader, and when is propose allowed?",
     "sends_wrong_term": "In Build 3, every term was 1. Now they differ: where does send_entries get `term` and `previous_term`?",
     "sends_first_entry": "previous_index is the follower's next index minus 1. Does the next index start at the leader's last index + 1? After an ack, is it the reply's index + 1?",
@@ -81,9 +83,10 @@ HINTS = ELECTION_HINTS | {
     "commits_on_minority": "The client got an ack before a majority had the command.",
     "announces_wrong_commit": "The leader announced an uncommitted entry as committed. Which index belongs in the last field of AppendEntries?",
     "waits_for_all_replicas": "More than half have the command, and the others have not replied. Must the client wait for them?",
+    "commits_wrong_index": commits.check.wrong["commits_wrong_index"],
     "counts_unacked_entries": "The follower replied to an older message, but you counted entries sent since then. Which index does the reply contain?",
     "counts_old_term_reply": "This reply is from an earlier term. The follower may have truncated those entries since.",
-    "keeps_old_match_index": "b acknowledged this index in a's earlier term, but the entry has since been replaced. What must a new leader reset for each follower?",
+    "keeps_old_match_index": "b acknowledged entries in a's earlier term, but a has since replaced them. What must a new leader reset for each follower?",
     "commits_log_on_restart": "A restarted server cannot tell which of its entries are committed. Only those up to `start.applied` are certain.",
     "commits_old_term_entry": "An entry from an earlier term can be overwritten even after it reaches a majority. Which entry must a leader commit first? See Figure 8 of the Raft paper.",
     "rejection_index_too_high": "The leader retries after the index in your rejection. If the logs differ at previous_index, what is the last index at which they may still match?",

@@ -12,6 +12,7 @@ from kvcore.custom_code import custom_code
 from kvcore.lab.checks.feedback import Rejected
 from kvcore.raft.custom import AppendEntries, AppendReply, RequestVote, VoteReply, new_entry
 from kvcore.verify.raft_harness import RaftHarness
+from kvcourse.exercises.build3_replication.b_commit import expect_commit_of_acked_entry
 from kvcourse.exercises.build3_replication.run_schedule import expect
 from kvcourse.exercises.build4_elections.c_stable_leader import (
     campaigns_soon,
@@ -130,7 +131,7 @@ def check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[Ra
 
 
 def check_delayed_reply(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    """Check that a delayed heartbeat reply does not acknowledge a later entry."""
+    """Check that a delayed reply commits the entries that it acknowledges, and no later ones."""
     group = RaftHarness("abc", factory, seed=seed, peers=SmallRaft)
     yield group
     group.elect("a", "b")
@@ -146,6 +147,7 @@ def check_delayed_reply(factory: Callable[..., Any], seed: int) -> Iterator[Raft
         "not committed until b acknowledges it",
         "counts_unacked_entries",
     )
+    expect_commit_of_acked_entry(group)
 
 
 def check_old_term_commit(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -262,6 +264,11 @@ def check_match_index_reset(factory: Callable[..., Any], seed: int) -> Iterator[
         "not yet: b has not acknowledged it",
         "keeps_old_match_index",
     )
+    for _ in range(8):
+        group.time_out("a")
+        group.exchange("a", "b")
+    observed = "a leads again, and 8 heartbeats don't repair b's log"
+    expect("y=2" in group.commands("b"), observed, "b catches up", "keeps_old_match_index")
 
 
 def check_commit_after_restart(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
@@ -348,6 +355,11 @@ def check_stale_messages(factory: Callable[..., Any], seed: int) -> Iterator[Raf
     group.inject("b", AppendEntries("a", term, last, term, (entry,), last))
     observed = f"b is in term {term + 1}, and accepts an entry from the leader of term {term}"
     expect("old=1" not in group.commands("b"), observed, "it rejects it", "follows_old_leader")
+    observed = f"b is in term {term + 1}, and names a, the leader of term {term}, as its leader"
+    expect(group["b"].leader != "a", observed, "no leader yet in this term", "follows_old_leader")
+    for reply in group.pending("b", "a"):
+        observed = f"b is in term {term + 1}, and replies to a in term {reply.term}"
+        expect(reply.term > term, observed, "b's own term", "follows_old_leader")
 
 
 def _read_commit_index(group: RaftHarness, name: str) -> int:
@@ -361,12 +373,16 @@ def check_unverified_entries(factory: Callable[..., Any], seed: int) -> Iterator
     """Check that a follower neither commits nor acks entries that a message does not cover."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
-    group.elect("b", "c")
-    group.replicate("b")
-    before = group.state("b").log.last_index
-    group.put("b", "lost=1")
+    if seed % 4 in (1, 2):  # b is the old leader, or else a candidate that loses
+        group.elect("b", "c")
+        group.replicate("b")
+        group.put("b", "lost=1")
+    else:
+        _send_uncommitted_entries(group)
+        group.time_out("b")
     group.drop()
-    log, term = group.state("b").log, group.state("b").hard.term
+    log = group.state("b").log
+    before, term = log.last_index - 1, log.last_term
     previous = before - seed % 2  # a heartbeat, or an entry that b already has
     known = log.entries[previous:before]
     group.inject("b", AppendEntries("a", term + 1, previous, log.term(previous), known, before + 1))
@@ -410,16 +426,17 @@ def check_follower_keeps_vote(factory: Callable[..., Any], seed: int) -> Iterato
     log, term = group.state("b").log, group.state("b").hard.term + 1
     last = log.last_index, log.last_term
     group.expire_leases()
+    if seed % 2 == 0:
+        group.time_out("b")
     group.inject("b", RequestVote("a", term, *last))
-    has_voted = group.state("b").hard.voted_for == "a"
-    expect(
-        has_voted, "b does not vote for a, which has the same log", "granted", "rejects_equal_log"
-    )
+    vote = group.state("b").hard.voted_for
+    observed = "b does not vote for a, which has the same log"
+    expect(bool(vote), observed, "granted", "rejects_equal_log")
     group.inject("b", AppendEntries("a", term, *last, (), 1))
     group.expire_leases()
     group.inject("b", RequestVote("c", term, *last))
     replies = [msg for msg in group.pending("b", "c") if isinstance(msg, VoteReply)]
-    observed = f"b votes for a in term {term}, follows a, and then votes for c in this term"
+    observed = f"b votes for {vote} in term {term}, follows a, and then votes for c in this term"
     expect(not any(msg.is_granted for msg in replies), observed, "no: it has voted", "votes_twice")
 
 
@@ -429,7 +446,8 @@ def check_higher_term_reply(factory: Callable[..., Any], seed: int) -> Iterator[
     yield group
     group.elect("a", "b")
     term = group.state("a").hard.term
-    group.inject("a", AppendReply("c", term + 1, is_success=False, index=0))
+    rejection = AppendReply("c", term + 1, is_success=False, index=0)
+    group.inject("a", rejection if seed % 2 else VoteReply("c", term + 1, is_granted=False))
     observed = f"a leads term {term}, c replies that it is in term {term + 1}, and a still leads"
     expect(not group.is_leader("a"), observed, "it steps down", "never_steps_down")
 
@@ -522,15 +540,18 @@ def check_delayed_heartbeat(factory: Callable[..., Any], seed: int) -> Iterator[
 
 
 def check_conflict_within_message(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    """Check that a follower detects a conflict that follows a matching entry."""
+    """Check that a follower detects a conflict that follows a matching entry, and then commits."""
     group = RaftHarness("abc", SmallRaft, seed=seed, peers=factory)
     yield group
     _send_uncommitted_entries(group)
     entries = new_entry(2, 2, b"x=1"), new_entry(3, 3, b"z=3")
     group.inject("b", AppendEntries("c", 3, 1, 1, entries, 1))
     commands = " and ".join(group.commands("b"))
-    observed = f"a new leader sends x=1 and z=3, and b has {commands}"
+    observed = f"a new leader sends x=1 and z=3, and b's stored log has {commands}"
     expect(commands == "x=1 and z=3", observed, "x=1 and z=3", "compares_only_first_entry")
+    group.inject("b", AppendEntries("c", 3, 3, 3, (new_entry(4, 3, b"w=4"),), 3))
+    observed = f"b receives entry 4 with commit=3, and its commit is {group['b'].commit}"
+    expect(group["b"].commit >= 3, observed, "b's commit is 3", "follower_never_commits")
 
 
 def check_mismatch_commits_nothing(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
