@@ -117,3 +117,11 @@ class StoreUsesKeyCountAsRevision(StoreLastOfEachKey):
 class StoreReturnsNothing(StoreLastOfEachKey):
     def put(self, key, value, expected):
         super().put(key, value, expected)
+
+
+@wrong_answer(hint="revision_not_increasing")
+class StoreSkipsDeleteOfMissingKey(StoreLastOfEachKey):
+    def put(self, key, value, expected):
+        if value is None and key not in self.last:
+            return self.count
+        return super().put(key, value, expected)

@@ -93,3 +93,12 @@ class LogStripsZeros(LogLengthPrefix):
     def __init__(self, file):
         file.truncate(len(file.read().rstrip(b"\0")))
         super().__init__(file)
+
+
+@wrong_answer(hint="loses_final_record")
+class LogLongSeparator(LogLengthPrefix):
+    def records(self):
+        return self.file.read().split(b"<END>")[:-1]
+
+    def append(self, record):
+        self.file.write(record + b"<END>")

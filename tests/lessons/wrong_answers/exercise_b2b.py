@@ -193,3 +193,10 @@ class LogStripsZerosAtStartup(LogTruncatesAtStartup):
     def __init__(self, file):
         file.truncate(len(file.read().rstrip(b"\0")))
         super().__init__(file)
+
+
+@wrong_answer(hint="appends_after_torn_tail")
+class LogKeepsTornFirstRecord(_CustomRecovery):
+    def read(self, data):
+        recovered, end = super().read(data)
+        return recovered, end if recovered else len(data)

@@ -74,6 +74,8 @@ def compare_with_model(factory: Callable[[], Any], seed: int) -> None:
         key = rng.choice(keys)
         plain = [b"red", b"blue", b"10"]
         value = rng.choice(plain if step < PLAIN_STEPS else [*plain, b"", None])
+        if step == STEPS - 1:
+            key, value = "unused", None
         actual = from_numpy(instance.put(key, value, None))
         if not step:
             _wait_for_clock_tick()
@@ -100,7 +102,8 @@ def compare_with_model(factory: Callable[[], Any], seed: int) -> None:
         if actual <= highest:
             required = f"more than {highest}, the last revision"
             hint = "revision_per_key" if counts_each_key else "revision_not_increasing"
-            raise fail(call, required, hint if step < PLAIN_STEPS else "reuses_revision")
+            is_reused = step >= PLAIN_STEPS and key in last
+            raise fail(call, required, "reuses_revision" if is_reused else hint)
         highest, last[key] = actual, (actual, value)
         counts[key] += 1
         for read_key in (key, *keys):

@@ -12,7 +12,7 @@ from kvcourse.exercises.lesson01_put_get.bytes_view import MAX_BYTES
 
 LONG_BYTES = 70_000
 EDGE_RECORDS = (b"a", b"a\0", b"\0", bytes(16), b" a\n", b"\xff" * LONG_BYTES)
-FINAL_RECORD_HINT = "A record can have any length and end in any byte, even zero. Do you strip bytes from the file, or stop before its end?"
+FINAL_RECORD_HINT = "A record can have any length and contain any bytes, even a separator or a final zero. Do you split the file, strip bytes from it, or stop before its end?"
 
 
 @exercise(
@@ -41,7 +41,7 @@ def check(log: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
     """Append records and restart, without power cuts."""
     for seed in seeds:
         _check_restarts(log, seed)
-        check_final_records(log, EDGE_RECORDS)
+    check_final_records(log, EDGE_RECORDS)
     return passed("3 restarts of each of 8 logs; the longest record had 70,000 bytes")
 
 
@@ -67,7 +67,11 @@ def _check_restarts(factory: Callable[..., Any], seed: int) -> None:
 
 def check_final_records(factory: Callable[..., Any], records: Iterable[bytes]) -> None:
     """Check that each record survives a restart when it is the last one in the file."""
-    for record in records:
+    sample = Machine(factory, "sample")  # its file will contain the log's separator, if any
+    sample.append(b"a")
+    sample.append(b"b")
+    sample.sync()
+    for record in (*records, sample.read_file()):
         machine = Machine(factory, "final record")
         machine.append(record)
         machine.sync()

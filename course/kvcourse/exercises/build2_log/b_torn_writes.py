@@ -138,20 +138,24 @@ def _diagnose(
 def _check_zeroed_tail(factory: Callable[..., Any]) -> None:
     """Recover from a file that was extended with zeros before its data was written."""
     machine = Machine(factory, "zeros")
+    LogFile(machine.disk).write(bytes(40))
+    machine.lines.append("a power cut leaves 40 zeros instead of the first record")
+    machine.start()
     machine.append(b"record 1")
     machine.sync()
+    hint = "appends_after_torn_tail" if bytes(40) in machine.read_file() else ""
     LogFile(machine.disk).write(bytes(40))
     machine.lines.append("a power cut leaves 40 zeros at the end of the file")
     machine.start()
     if machine.recovered == [b"record 1"]:
         return
     mismatch = describe_difference(machine.recovered, [b"record 1"])
-    observed = f"the file ends with 40 zeros, and records() {mismatch}"
+    observed = f"power cuts left zeros before and after record 1, and records() {mismatch}"
     required = "only b'record 1'"
     raise Rejected(
         observed,
         required,
-        hint="accepts_zeros_as_record" if b"" in machine.recovered else "",
+        hint="accepts_zeros_as_record" if b"" in machine.recovered else hint,
         trace=machine.lines,
         diagram=machine.draw,
     )
