@@ -166,3 +166,26 @@ async def get_text_retries_forever(kv, key):
     while True:
         with suppress(TimeoutError):
             return await get_text_get_and_decode(kv, key)
+
+
+@wrong_answer(hint="mishandles_invalid_utf8")
+async def get_text_stops_at_invalid_byte(kv, key):
+    try:
+        return await get_text_strict_decode(kv, key)
+    except UnicodeDecodeError as error:
+        return error.object[: error.start].decode() + "?"
+
+
+@wrong_answer(hint="mishandles_invalid_utf8")
+async def get_text_falls_back_to_latin_1(kv, key):
+    try:
+        return await get_text_strict_decode(kv, key)
+    except UnicodeDecodeError as error:
+        return error.object.decode("latin-1")
+
+
+@wrong_answer(hint="swallows_errors")
+async def get_text_continues_after_timeout(kv, key):
+    with suppress(TimeoutError):
+        text = await get_text_get_and_decode(kv, key)
+    return text

@@ -175,3 +175,9 @@ def kv_keys_includes_deleted(stream):
 def kv_keys_duplicates(stream):
     live_subjects = _list_live_subjects(stream)
     return [m.subject.removeprefix(PREFIX) for m in stream if m.subject in live_subjects]
+
+
+@wrong_answer(hint="treats_empty_as_deleted", part="kv_keys")
+def kv_keys_empty_update_is_a_tombstone(stream):
+    last = {message.subject: message for message in stream}
+    return [s.removeprefix(PREFIX) for s, m in last.items() if m.data or not m.headers]

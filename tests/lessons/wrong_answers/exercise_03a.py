@@ -199,3 +199,23 @@ async def increment_raises_rejection_after_timeout(kv, key):
         return await _retry(_increment_once, kv, key)
     except TimeoutError:
         raise KeyWrongLastSequenceError from None
+
+
+async def _start_over_if(seems_lost, kv, key):
+    before, _ = await _read_counter(kv, key)
+    try:
+        return await _retry(_increment_once, kv, key)
+    except TimeoutError:
+        if seems_lost((await _read_counter(kv, key))[0] - before):
+            return await _retry(_increment_once, kv, key)
+        raise
+
+
+@wrong_answer(hint="retries_after_timeout")
+async def increment_starts_over_if_unchanged(kv, key):
+    return await _start_over_if(lambda growth: growth == 0, kv, key)
+
+
+@wrong_answer(hint="retries_after_timeout")
+async def increment_starts_over_if_overwritten(kv, key):
+    return await _start_over_if(lambda growth: growth > 1, kv, key)

@@ -83,3 +83,9 @@ def can_grant_vote_skips_log_check_in_later_term(me, request):
 @wrong_answer(hint="async_rule")
 async def can_grant_vote_returns_coroutine(me, request):
     return not _voted_for_another(me, request) and _is_up_to_date(me, request)
+
+
+@wrong_answer(hint="pre_vote_ignores_log")
+def can_grant_vote_trusts_earlier_choice(me, request):
+    is_eligible = not _voted_for_another(me, request) and _is_up_to_date(me, request)
+    return me.voted_for == request.sender or is_eligible

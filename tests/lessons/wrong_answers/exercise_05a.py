@@ -59,3 +59,9 @@ def advance_commit_returns_none(matches, log, term, commit):
     if majority_index > commit and log.term(majority_index) == term:
         return majority_index
     return None
+
+
+@wrong_answer(hint="misses_highest_index")
+def advance_commit_counts_only_equal_matches(matches, log, term, commit):
+    shared = [match for match in matches if 2 * matches.count(match) > len(matches)]
+    return _commit_if_own_term(max(shared, default=0), log, term, commit)

@@ -173,3 +173,13 @@ async def store_once_expects_consecutive_revisions(kv, key, value, revision):
                 if entry.revision == revision + 1:
                     return entry.revision if entry.value == value else None
         await _back_off()
+
+
+@wrong_answer(hint="gives_up_early")
+async def store_once_gives_up_if_first_attempt_is_refused(kv, key, value, revision):
+    try:
+        return await kv.update(key, value, last=revision)
+    except NoStreamResponseError:
+        return None
+    except (TimeoutError, KeyWrongLastSequenceError):
+        return await store_once_read_after_rejection(kv, key, value, revision)

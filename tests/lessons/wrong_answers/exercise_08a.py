@@ -148,3 +148,11 @@ async def as_of_assumes_nothing_before_delete(kv, key, t):
     if entries and entries[0].operation == "DEL" and t < entries[0].created:
         return None
     return await as_of_walk_back(kv, key, t)
+
+
+@wrong_answer(hint="excludes_entry_at_t")
+async def as_of_excludes_oldest_entry(kv, key, t):
+    entries = await _read_history(kv, key)
+    if entries and t <= entries[0].created:
+        return await _infer_initial_value(kv, entries)
+    return await as_of_walk_back(kv, key, t)

@@ -1,5 +1,7 @@
 """Wrong answers to exercise 08b."""
 
+from itertools import pairwise
+
 from nats.js.errors import KeyNotFoundError, NoKeysError
 
 from tests.support.wrong_answers import wrong_answer
@@ -160,3 +162,36 @@ async def undelete_purges_trimmed_key(js, kv, key):
 async def undelete_invalid_reason(js, kv, key):
     target = await _find_restorable(js, kv, key)
     return "gone" if target == "purged" else await _restore(kv, key, target)
+
+
+@wrong_answer(hint="restores_old_value")
+async def undelete_undoes_first_delete(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if not isinstance(target, str):
+        target = next(a for a, b in pairwise(await kv.history(key)) if b.operation == "DEL")
+    return await _restore(kv, key, target)
+
+
+@wrong_answer(hint="assumes_delete_erases")
+async def undelete_gives_up_on_any_marker(js, kv, key):
+    for entry in await _read_history(kv, key):
+        if entry.operation and await _is_expired(js, entry):
+            return "expired"
+    return await _restore(kv, key, await _find_restorable(js, kv, key))
+
+
+@wrong_answer(hint="overlooks_purge")
+async def undelete_treats_ttl_as_expiry(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if target == "purged":
+        message = await js.get_msg("KV_limits", (await kv.history(key))[0].revision)
+        return "expired" if "Nats-TTL" in message.headers else target
+    return await _restore(kv, key, target)
+
+
+@wrong_answer(hint="overlooks_trimmed_history")
+async def undelete_overlooks_compaction(js, kv, key):
+    target = await _find_restorable(js, kv, key)
+    if target == "trimmed" and len(await kv.history(key)) < (await kv.status()).history:
+        return "no trace"
+    return await _restore(kv, key, target)

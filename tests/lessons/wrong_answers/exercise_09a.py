@@ -166,3 +166,15 @@ class LocalCacheSharedDict(_OverridableCache):
     def __init__(self):
         super().__init__()
         self.newest = self.entries
+
+
+@wrong_answer(hint="applies_stale_entry")
+class LocalCachePurgeAlwaysWins(_OverridableCache):
+    def accepts(self, entry):
+        return entry.operation == "PURGE" or super().accepts(entry)
+
+
+@wrong_answer(hint="applies_stale_entry")
+class LocalCacheTrustsInitialData(_OverridableCache):
+    def accepts(self, entry):
+        return not self.ready or super().accepts(entry)

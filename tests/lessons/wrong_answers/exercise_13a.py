@@ -2,6 +2,8 @@
 
 from itertools import combinations, pairwise, permutations
 
+from msgspec.structs import replace
+
 from kvcourse.exercises.lesson13_testing.a_linearizability import (
     _is_valid_order,
     check_register_backtracking,
@@ -157,3 +159,24 @@ def _reads_are_valid(order):
 
 def _respects_end_times(order, end_times):
     return all(earlier.began < end_times[other.number] for earlier, other in combinations(order, 2))
+
+
+@wrong_answer(hint="checks_unanswered_get")
+def check_register_checks_refused_gets(operations):
+    return check_register_backtracking(
+        [replace(op, result="ok") if op.kind == "get" and op.ended else op for op in operations]
+    )
+
+
+@wrong_answer(hint="skips_empty_get")
+def check_register_skips_gets_without_value(operations):
+    return check_register_backtracking([op for op in operations if op.value])
+
+
+@wrong_answer(hint="overlooks_delayed_put")
+def check_register_ends_put_at_next_request(operations):
+    return any(
+        _is_valid_order(order)
+        for order in _generate_orders(operations)
+        if all(a.began < b.began for a, b in combinations(order, 2) if a.client == b.client)
+    )

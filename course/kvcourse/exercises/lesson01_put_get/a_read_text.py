@@ -24,7 +24,7 @@ from kvcore.lab.checks.traceback_text import find_source_files, format_error_lin
 from kvcore.sim.errors import SimulationStalled
 
 GetText: TypeAlias = Callable[..., object]
-WORDS = ("on", "eu-west", "hello world", "0", "Grüße", "canary 5 %")
+WORDS = ("on", "eu-west", "hello world", "0", "canary 5 %")
 KEYS = ("greeting", "db.host", "limits/upload", "flag_7")
 TIMEOUT_SECONDS = 60.0
 
@@ -123,6 +123,7 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
 
     key, word = rng.choice(KEYS), rng.choice(WORDS)
     await harness.expect_text(key, word)
+    await harness.expect_text(key, "Grüße")
     await harness.expect_text(key, f"{word}\n", "strips_newline")
     await harness.expect_text(key, f"  {word}", "strips_newline")
     await harness.expect_text(key, "", "treats_empty_as_missing")
@@ -135,9 +136,9 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
         await harness.expect_none(key, "ignores_delete")
     await harness.expect_text(key, word, "ignores_delete")
 
-    key, bad_byte = rng.choice(KEYS), rng.randrange(128, 192)  # Never a valid first byte in UTF-8.
-    await harness.change("put", key, b"caf" + bytes([bad_byte]))
-    required = "printable text that contains 'caf' and marks the invalid byte"
+    key, bad_byte = rng.choice(KEYS), rng.randrange(128, 160)  # Not printable in Latin-1 either.
+    await harness.change("put", key, b"caf" + bytes([bad_byte]) + b" menu" + bytes([bad_byte]))
+    required = "printable text that contains 'caf' and 'menu' and marks the invalid bytes"
     await harness.expect(key, _is_readable, required, "mishandles_invalid_utf8")
 
     key, subscription_count = rng.choice(KEYS), len(js._nc._subs)
@@ -148,9 +149,8 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
 
 
 def _is_readable(text: object) -> bool:
-    """Return whether `text` marks the invalid byte, and not with a lone surrogate."""
-    is_marked = isinstance(text, str) and "caf" in text and text != "caf"
-    return is_marked and str(text).encode("utf-8", "replace").decode() == text
+    """Return whether `text` keeps both words, and marks the invalid byte after the second."""
+    return isinstance(text, str) and "caf" in text and "menu" in text[:-1] and text.isprintable()
 
 
 async def _check_timeout(harness: TextReadHarness, key: str) -> None:
@@ -165,9 +165,11 @@ async def _check_timeout(harness: TextReadHarness, key: str) -> None:
         observed = "never returned"
     except SimulationStalled:
         raise
-    except Exception:  # noqa: BLE001 - the exercise accepts any exception
+    except TimeoutError:
         return
-    expected = "an exception, because the value is unknown without a reply"
+    except Exception as error:  # noqa: BLE001 - reported below
+        observed = f"raised {type(error).__name__}"
+    expected = "the TimeoutError, because the value is unknown without a reply"
     harness.reject(key, observed, expected, "swallows_errors")
 
 

@@ -56,7 +56,7 @@ def _generate_script(rng: Random) -> list[tuple[str, str]]:
     steps = [("put", first), ("put", second), ("put", first), ("put", keys[2]), ("put", keys[3])]
     steps += [("update", second)]
     steps += [("put empty", first), ("delete", first), ("put", first), ("delete", keys[2])]
-    steps += [("purge", second), ("put", second), ("put", keys[4])]
+    steps += [("purge", second), ("put", second), ("put", keys[4]), ("update empty", second)]
     kinds = ("put", "put", "put", "put empty", "delete", "purge")
     return steps + [(rng.choice(kinds), rng.choice(keys)) for _ in range(6)]
 
@@ -80,14 +80,15 @@ async def _record_steps(cluster: BaseCluster, seed: int) -> list[BucketStep]:
 
 
 async def _apply_operation(kv: KeyValue, kind: str, key: str, value: bytes) -> None:
+    value = b"" if kind.endswith("empty") else value
     if kind == "delete":
         await kv.delete(key)
     elif kind == "purge":
         await kv.purge(key)
-    elif kind == "update":  # a put whose message has a header
+    elif kind.startswith("update"):  # a put whose message has a header
         await kv.update(key, value, last=(await kv.get(key)).revision)
     else:
-        await kv.put(key, b"" if kind == "put empty" else value)
+        await kv.put(key, value)
 
 
 async def _refresh_log(

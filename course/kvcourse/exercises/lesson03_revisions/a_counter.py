@@ -63,7 +63,7 @@ SLEEP_SECONDS = 0.05  # How long the scheduler waits for a client that is backin
         "uses_local_lock": "An in-process lock only excludes your own tasks. The other writer is a separate program. Can it see your lock?",
         "gives_up_early": "You gave up too early. How many rejections does the docstring require you to retry?",
         "wrong_exception_type": "The docstring specifies which exception to raise. Which one does your function raise after the loop? (Python unbinds `error` at the end of `except … as error`.)",
-        "retries_after_timeout": "The server stored your update, but the ack timed out. Which value did your retry increment?",
+        "retries_after_timeout": "Your update timed out, but the server stored it. Which value did your retry increment?",
         "reports_timeout_as_rejection": "An update timed out, so it may have been stored. What does KeyWrongLastSequenceError tell your caller about the counter?",
         "claims_rival_write": "Your update never arrived, and another client stored the same number. Can you tell from the value who wrote it?",
         "wrong_return_value": "increment must return the new value of the counter. What does yours return?",
@@ -79,8 +79,10 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
                 _check_two_clients(learner, seed),
                 _check_with_other_program(learner, seed),
             ]
-            for scenario in (_check_retry_limit, _check_late_ack, _check_lost_request):
+            for scenario in (_check_retry_limit, _check_lost_request, _check_late_request):
                 in_simulation(scenario, learner, seed=seed)
+            for has_rival in (False, True):
+                in_simulation(_check_late_ack, learner, has_rival, seed=seed)
         in_simulation(_check_contention, learner, seed=seed)
     return passed(
         f"{', '.join(summaries)}, the retry limit, timeouts, {len(CONTENDING_CLIENTS)} concurrent clients"
@@ -210,7 +212,9 @@ def _describe_result(
     return f"returned {short_repr(call.result())}" if ended else "kept retrying"
 
 
-async def _check_late_ack(cluster: BaseCluster, increment: Increment, seed: int) -> None:
+async def _check_late_ack(
+    cluster: BaseCluster, increment: Increment, has_rival: bool, seed: int
+) -> None:
     """Store the first update, but delay its ack until the client has timed out."""
     harness = await CounterHarness.open(cluster, "A", seed)
     await harness.admin_kv.put("hits", b"7")
@@ -219,9 +223,25 @@ async def _check_late_ack(cluster: BaseCluster, increment: Increment, seed: int)
         replies = get_transport(harness.clients["A"]).into
         replies.hold(held=True)
         harness.gates["A"].open()
+        if has_rival:
+            await asyncio.sleep(SLEEP_SECONDS)
+            await cas_increment(harness.admin_kv, "hits")
         await asyncio.wait([call], timeout=ACK_DELAY_SECONDS)
         replies.hold(held=False)
-    await _check_after_timeout(harness, call, "its update was stored, but the ack came late", 8)
+    rival = ", and another client incremented" if has_rival else ""
+    await _check_after_timeout(harness, call, f"its ack came late{rival}", 8 + has_rival)
+
+
+async def _check_late_request(cluster: BaseCluster, increment: Increment, seed: int) -> None:
+    """Delay the first update, so that a get after the timeout still finds the old value."""
+    harness = await CounterHarness.open(cluster, "A", seed)
+    await harness.admin_kv.put("hits", b"7")
+    call = asyncio.ensure_future(call_answer(increment, harness.handles["A"], "hits"))
+    if await advance_to_write(call, harness.gates["A"]):
+        await asyncio.wait([call], timeout=ACK_DELAY_SECONDS)
+        harness.gates["A"].open()
+        await asyncio.sleep(SLEEP_SECONDS)
+    await _check_after_timeout(harness, call, "its update arrived after the timeout", 8)
 
 
 async def _check_lost_request(cluster: BaseCluster, increment: Increment, seed: int) -> None:
@@ -255,7 +275,7 @@ async def _check_after_timeout(
     else:
         return
     raise Rejected(
-        f"{scenario}; increment {_describe_result(call, error, ended=True)}; the key ends at {end}",
+        f"{scenario}; increment {_describe_result(call, error, ended=True)}; the key goes from 7 to {end}",
         "exactly one increment per call that returns, or TimeoutError",
         hint=hint,
         trace=[describe(exchange).text for exchange in harness.recorder.exchanges],

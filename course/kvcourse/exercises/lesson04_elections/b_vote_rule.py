@@ -195,11 +195,14 @@ def _check_outdated_candidates(rule: Rule) -> None:
         for candidate_log in LOG_ENDS:
             if _sort_key(candidate_log) >= _sort_key(voter_log):
                 continue
-            for is_pre in (False, True):
+            for is_pre, voted_for in ((False, ""), (True, ""), (True, "n2")):
                 request = RequestVote("n2", 6, *candidate_log, is_pre=is_pre)
-                me = Voter(5 + (not is_pre), "", *voter_log)
+                me = Voter(5 + (not is_pre), voted_for, *voter_log)
                 if rule(me, request):
                     vote_kind = "a pre-vote" if is_pre else "a vote"
+                    candidate = (
+                        "the candidate it voted for last term," if voted_for else "a candidate"
+                    )
                     is_short = voter_log[1] == candidate_log[1]
                     hint = (
                         "ignores_log_length"
@@ -209,7 +212,7 @@ def _check_outdated_candidates(rule: Rule) -> None:
                         else "ignores_candidate_log"
                     )
                     _reject_vote(
-                        f"granted {vote_kind} to a candidate whose log ends at {_describe_log_end(candidate_log)}; the voter's ends at {_describe_log_end(voter_log)}",
+                        f"granted {vote_kind} to {candidate} whose log ends at {_describe_log_end(candidate_log)}; the voter's ends at {_describe_log_end(voter_log)}",
                         "False: the candidate's log is less up to date",
                         "pre_vote_ignores_log" if is_pre else hint,
                     )

@@ -48,6 +48,7 @@ SEARCHES: Searches = (
         "commits_old_term_entry": "A majority has this entry, but it is from an earlier term. Could a server without it still win an election? See the logs at the end of show_trace.",
         "waits_for_newest_entry": "Under load, there is always a newer entry that is not yet on a majority. Must older entries wait for it?",
         "blocked_by_old_term_entry": "The last entry on a majority is from the leader's own term. Do the terms of earlier entries matter?",
+        "misses_highest_index": "A server has every entry up to its match index. Which is the highest entry that a majority has?",
         "commit_index_decreases": "The commit index must never decrease, even if a new voter lags behind. What should you return when nothing new is on a majority?",
         "wrong_return_type": "Always return an int: the new commit index or the current one.",
     },
@@ -63,7 +64,7 @@ def check(rule: Rule, seeds: Iterable[int]) -> Verdict:
             _check_pending_entry,
             _check_inherited_entry,
             _check_figure_8,
-            _check_added_voter,
+            _check_uneven_matches,
         ):
             schedule(rule, rng)
             count += 1
@@ -202,13 +203,19 @@ def _check_figure_8(rule: Rule, rng: Random) -> None:
     )
 
 
-def _check_added_voter(rule: Rule, rng: Random) -> None:
-    """Check that a new, lagging voter doesn't make the commit index decrease."""
+def _check_uneven_matches(rule: Rule, rng: Random) -> None:
+    """Check the commit index with a new, lagging voter, and with three different match indexes."""
     group, (leader, *others) = _start_group(rule, rng, 3)
     group.elect(leader, *others)
     commit = group.put(leader, "x=1")
     matches = (commit, commit, commit - 1, 0)  # a majority of three is not a majority of four
     _build_rules(rule).advance_commit(matches, group.state(leader).log, group[leader].term, commit)
+    uneven = tuple(group.put(leader, f"y={number}") for number in range(3))
+    index = rule(uneven, group.state(leader).log, group[leader].term, commit)
+    if index != uneven[1]:
+        observed = f"with matches {uneven} and commit {commit}, it returned {short_repr(index)}"
+        required = f"{uneven[1]}: the last entry on a majority, and from the leader's term"
+        raise Rejected(observed, required, hint="misses_highest_index")
 
 
 def find_lost_commit(group: RaftHarness) -> str:

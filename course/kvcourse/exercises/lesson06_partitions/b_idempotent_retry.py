@@ -123,7 +123,9 @@ async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tup
         StoreOnceCall("n1", "milk"),
         StoreOnceCall("n2", "rice"),
         StoreOnceCall("n4", "salt"),
+        StoreOnceCall("n1", "soy"),
     ]
+    waits = [*(rng.uniform(0.0, 0.2) for _ in calls[1:]), 1.5]  # by then, n1 has stepped down
     admin, rival = await scenario.connect("n4"), await scenario.connect("n3", timeout=0.1)
     handles = [await scenario.connect(call.server, timeout=TIMEOUT_SECONDS) for call in calls]
     for call in calls:
@@ -131,8 +133,8 @@ async def _run_scenario(cluster: BaseCluster, store_once: Any, seed: int) -> tup
         call.revision = scenario.history.operations[-1].revision
     inject_partition = _force_late_commit if seed % 2 == 0 else _isolate_leader
     work = [
-        asyncio.ensure_future(_record_call(scenario, store_once, call, kv, rng.uniform(0.0, 0.2)))
-        for call, kv in zip(calls, handles, strict=True)
+        asyncio.ensure_future(_record_call(scenario, store_once, call, kv, wait))
+        for call, kv, wait in zip(calls, handles, waits, strict=True)
     ]
     await inject_partition(scenario, rival)
     await asyncio.gather(*work)

@@ -195,10 +195,10 @@ async def _check_bucket(cluster: BaseCluster, as_of: Any, seed: int) -> int:
                 _reject(
                     result, timeline, timestamp, _diagnose(result, allowed, timeline, timestamp)
                 )
-    write = timelines[0].writes[-1]
-    result = await call_answer(as_of, kv, timelines[0].key, write.timestamp)
-    if result != write.value:
-        _reject(result, timelines[0], write.timestamp, "excludes_entry_at_t")
+    for write in (timelines[0].retained[-1], timelines[0].retained[0]):
+        result = await call_answer(as_of, kv, timelines[0].key, write.timestamp)
+        if result != write.value:
+            _reject(result, timelines[0], write.timestamp, "excludes_entry_at_t")
     return sum(len(timeline.query_times) for timeline in timelines)
 
 

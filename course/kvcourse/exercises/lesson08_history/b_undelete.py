@@ -42,18 +42,20 @@ def _build_cases(rng: Random, depth: int) -> list[UndeleteCase]:
     return [
         UndeleteCase("deleted", (first, second, "delete"), new),
         UndeleteCase("deleted.twice", (first, "delete", "delete"), old),
+        UndeleteCase("deleted.again", (first, "delete", second, "delete"), new),
         UndeleteCase("deleted.empty", (first, "put ", "delete"), b""),
         UndeleteCase("alive", (first, second), "alive"),
         UndeleteCase("alive.empty", (first, "put "), "alive"),
         UndeleteCase("alive.again", (first, "delete", second), "alive"),
         UndeleteCase("purged", (first, second, "purge"), "purged"),
-        UndeleteCase("purged.deleted", (first, "purge", "delete"), "purged"),
+        UndeleteCase("purged.deleted", (first, "purge with a TTL", "delete"), "purged"),
         UndeleteCase("purged.before", ("put 1", "purge", second, "delete"), new),
         UndeleteCase("expired", ("expire",), "expired"),
         UndeleteCase("expired.deleted", ("expire", "delete"), "expired"),
+        UndeleteCase("expired.before", ("expire", second, "delete"), new),
         UndeleteCase("trimmed", (first, *["delete"] * depth), "trimmed"),
         UndeleteCase("never", (), "no trace"),
-        UndeleteCase("compacted", (first, "compact"), "no trace"),
+        UndeleteCase("compacted", (first, "compact"), "trimmed"),
     ]
 
 
@@ -74,7 +76,7 @@ def _build_cases(rng: Random, depth: int) -> list[UndeleteCase]:
         "treats_empty_as_deleted": "An empty value is still a value. Which attribute marks an entry as a tombstone?",
         "assumes_adjacent_revision": "The key's last message is a tombstone, and the previous revision may belong to another key. Which method returns all messages for this key?",
         "treats_expiry_as_purge": "kv.history reports PURGE, but no client purged this key. Fetch the raw message with js.get_msg and print its headers.",
-        "overlooks_purge": "The scan reaches a purge tombstone. What happened to the messages before it?",
+        "overlooks_purge": "The scan reaches a purge tombstone. What happened to the messages before it? Which header does only a limit marker have?",
         "overlooks_trimmed_history": "Only delete tombstones remain for this key. What removed the put before them?",
         "mishandles_missing_key": "kv.history raises NoKeysError for a key with no messages. Which reason describes that case?",
         "value_not_written": "The stream has no new message for this key. Did you write the value back?",
@@ -120,11 +122,11 @@ async def _apply_operation(js: JetStreamContext, kv: KeyValue, key: str, step: s
         await kv.put(key, step[4:].encode())
     elif step == "delete":
         await kv.delete(key)
-    elif step == "purge":
-        await kv.purge(key)
+    elif step.startswith("purge"):
+        await kv.purge(key, msg_ttl=TTL_SECONDS if "TTL" in step else None)
     elif step == "compact":
         await kv.delete(key)
-        await js.purge_stream("KV_limits", subject=f"$KV.limits.{key}")
+        await js.purge_stream("KV_limits", subject=f"$KV.limits.{key}", keep=1)
 
 
 class UndeleteEffect(FrozenStruct):

@@ -126,17 +126,18 @@ async def _watch_with_overlap(setup: _WatchSetup) -> Deliveries:
     await write("limit", "mode", "theme", "note=empty", "zone.eu", "zone.eu-")
     first = _WatchRecorder(await setup.kv.watchall())
     first_initial = await first.settle()
-    late = write.shuffle("limit", "mode", "theme-", "zone")
+    late = write.shuffle("limit", "mode", "theme-", "zone", "zone.eu!")
     await write(*late)
     first_total = await first.settle()
     await write(*write.shuffle("limit", "mode-", "theme", "zone!", "zone.eu"))
     second = _WatchRecorder(await setup.kv.watchall())
     second_initial = await second.settle()
-    await write("note=empty")
+    await write("note")
     await second.settle()
     return [
+        *second.deliveries[:2],  # Even the initial data can be overtaken.
         *first.deliveries[:first_initial],
-        *second.deliveries[:second_initial],
+        *second.deliveries[2:second_initial],
         *first.deliveries[first_initial:first_total],
         *second.deliveries[second_initial:],
     ]

@@ -243,7 +243,7 @@ def _with_cache(disk: DiskBatch, cached: Cached) -> DiskBatch:
         "missing_fsync": "Your function never syncs. After a power cut, how does a server know what it promised?",
         "fsync_before_write": "What is in the page cache when you call sync, and what do you write only afterward?",
         "vote_not_persisted": "After a power cut, the server voted twice in one term. What do you write and sync when there is a vote but no entries?",
-        "entries_not_persisted": "A follower acked an entry and lost it in a power cut. What do you write and sync when there are entries but no hard state?",
+        "entries_not_persisted": "A server counted toward an entry's commit, and lost the entry in a power cut. What do you write and sync when there are entries but no hard state, or no promises?",
         "persists_only_one_part": "One call can have both hard state and entries. Do you write both?",
         "entries_before_term": "Power failed between your two fsyncs, leaving a log entry from a term later than the server's own. Which must be synced first?",
         "drops_messages": "Raft hands you each message only once. Does every path through your function send each message exactly once?",
@@ -269,14 +269,14 @@ def _reject_counterexample(finding: Counterexample, persist: Persist) -> NoRetur
     raise Rejected(
         f"after {len(events)} events: {evidence}",
         _SAFETY_REQUIREMENT,
-        hint=_choose_hint(persist),
+        hint=_choose_hint(persist, finding.name),
         trace=[f"{finding.name}: {finding.evidence}"]
         + [f"{number:3} {event}" for number, event in enumerate(events, 1)],
         diagram=defer_violation(finding),
     )
 
 
-def _choose_hint(persist: Persist) -> str:
+def _choose_hint(persist: Persist, violation: str) -> str:
     """Return the hint key for the missing or misplaced step in `persist`."""
     vote = _list_step_names(persist, PendingWork(HardState(2, "a"), (), (), _PROMISE))
     entry = _list_step_names(persist, PendingWork(None, _ENTRIES, (), _PROMISE))
@@ -293,6 +293,9 @@ def _choose_hint(persist: Persist) -> str:
             return "fsync_before_write"
         if promised < steps.index("sync", steps.index(part)):
             return "sends_before_fsync"
+    leader_steps = record_steps(persist, PendingWork(None, _ENTRIES, (), ()))
+    if violation == LEADER_COMPLETENESS and "sync" not in leader_steps:
+        return "entries_not_persisted"
     both = _list_step_names(persist, PendingWork(HardState(2, "a"), _ENTRIES, (), _PROMISE))
     return (
         "entries_before_term" if "hard" in both and "entries" in both else "persists_only_one_part"

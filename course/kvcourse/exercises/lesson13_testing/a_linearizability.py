@@ -43,20 +43,21 @@ _HANDWRITTEN = {  # hint key -> a history that exposes the mistake
         ann put 1 from 1 to 2
         bo put 2 from 3 unknown
         ann get 1 from 5 to 6""",
+    "ignores_real_time_order": """
+        ann put 1 from 1 to 2
+        ann put 2 from 3 to 4
+        bo get 1 from 5 to 6""",
     "overlooks_delayed_put": """
         ann put 1 from 1 to 2
         bo put 2 from 3 unknown
         ann get 1 from 5 to 6
-        ann get 2 from 7 to 8""",
+        bo get 1 from 7 to 8
+        ann get 2 from 9 to 10""",
     "accepts_reverted_value": """
         ann put 1 from 1 to 2
         bo put 2 from 3 unknown
         ann get 2 from 5 to 6
         ann get 1 from 7 to 8""",
-    "ignores_real_time_order": """
-        ann put 1 from 1 to 2
-        ann put 2 from 3 to 4
-        bo get 1 from 5 to 6""",
     "applies_rejected_put": """
         ann put 1 from 1 to 2
         bo put 2 from 3 to 4 refused
@@ -64,7 +65,11 @@ _HANDWRITTEN = {  # hint key -> a history that exposes the mistake
     "checks_unanswered_get": """
         ann put 1 from 1 to 2
         bo get nothing from 3 unknown
-        ann get 1 from 5 to 6""",
+        ann get 1 from 5 to 6
+        cy get nothing from 7 to 8 refused""",
+    "skips_empty_get": """
+        ann put 1 from 1 to 2
+        bo get nothing from 3 to 4""",
     "allows_one_unanswered_put": """
         bo put 1 from 1 unknown
         cy put 2 from 2 unknown
@@ -93,12 +98,13 @@ _HANDWRITTEN = {  # hint key -> a history that exposes the mistake
         "accepts_overwritten_value": "This value was put earlier. What had the same client put by the time the get began?",
         "treats_timeout_as_failure": "Bo's put timed out. Does that mean it was not applied? Look at what Ann read.",
         "treats_timeout_as_success": "Bo's put timed out. Does that mean it was applied? Look at what Ann read.",
-        "overlooks_delayed_put": "Bo's put has no end time. When can it take effect, if Ann read 1 and then 2?",
+        "overlooks_delayed_put": "Bo's put has no end time. When can it take effect, if Bo himself read 1 before Ann read 2?",
         "accepts_reverted_value": "Ann read 2, so Bo's put was applied. Which operation could have restored 1?",
         "fixes_concurrent_order": "These operations are concurrent. Must the one that starts or ends first take effect first?",
         "ignores_real_time_order": "Each client's own view is consistent, but Ann's second put was acked before Bo's get began. What may he read?",
         "applies_rejected_put": "The server rejected this put. Can any get return its value?",
-        "checks_unanswered_get": "This get timed out, so its result is unknown. What does it prove?",
+        "checks_unanswered_get": "One get timed out, and another was refused. What do they prove?",
+        "skips_empty_get": "Bo's get succeeded and found the register empty. Is that possible after Ann's put?",
         "allows_one_unanswered_put": "Two puts timed out, and Ann read both values. How many timed-out puts can take effect?",
         "applies_put_before_request": "Ann read the value before Bo sent it. What is the earliest time that a put can take effect?",
         "rejects_empty_history": "No operation succeeded. Is there anything for an order to explain?",
