@@ -6,6 +6,7 @@ import itertools
 import json
 import random
 import uuid
+from contextlib import suppress
 
 from nats.js.errors import KeyWrongLastSequenceError
 
@@ -194,3 +195,15 @@ async def save_returns_false_after_timeout(kv, html, css, revision):
         return await save_with_random_version(kv, html, css, revision)
     except TimeoutError:
         return False
+
+
+@wrong_answer(hint="guesses_after_timeout", part="save_page")
+async def save_returns_none_after_timeout(kv, html, css, revision):
+    with suppress(TimeoutError):
+        return await save_with_random_version(kv, html, css, revision)
+
+
+@wrong_answer(hint="unconditional_pointer", part="save_page")
+async def save_puts_first_pointer(kv, html, css, revision):
+    save = save_with_random_version if revision else save_puts_pointer
+    return await save(kv, html, css, revision)

@@ -84,3 +84,40 @@ async def outcome_of_trusts_several_later_entries(kv, key, my_value, revision):
     outcome = await outcome_of_read(kv, key, my_value, revision)
     later_count = sum(entry.revision > revision for entry in await kv.history(key))
     return "not done" if outcome == "unknown" and later_count > 1 else outcome
+
+
+@wrong_answer(hint="needlessly_unknown")
+async def outcome_of_needs_entry_at_revision(kv, key, my_value, revision):
+    is_trimmed = (await kv.history(key))[0].revision > revision
+    return "unknown" if is_trimmed else await outcome_of_read(kv, key, my_value, revision)
+
+
+@wrong_answer(hint="needlessly_unknown")
+async def outcome_of_distrusts_full_history(kv, key, my_value, revision):
+    is_full = len(await kv.history(key)) == 5
+    return "unknown" if is_full else await outcome_of_read(kv, key, my_value, revision)
+
+
+@wrong_answer(hint="trusts_stale_history")
+async def outcome_of_trusts_history_after_get(kv, key, my_value, revision):
+    latest, entries = await kv.get(key), await kv.history(key)
+    if my_value in [entry.value for entry in entries]:
+        return "done"
+    return "not done" if entries[0].revision <= revision < latest.revision else "unknown"
+
+
+@wrong_answer(hint="claims_rival_write")
+async def outcome_of_treats_rejected_fence_as_done(kv, key, my_value, revision):
+    if (entry := (await kv.history(key))[-1]).revision == revision:
+        try:
+            await kv.update(key, entry.value, last=revision)
+        except KeyWrongLastSequenceError:
+            return "done"
+    return await outcome_of_read(kv, key, my_value, revision)
+
+
+@wrong_answer(hint="overwrites_rival")
+async def outcome_of_fences_with_placeholder(kv, key, my_value, revision):
+    if (await kv.get(key)).revision == revision:
+        await kv.update(key, b"canceled", last=revision)
+    return await outcome_of_read(kv, key, my_value, revision)

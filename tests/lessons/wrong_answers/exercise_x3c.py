@@ -41,3 +41,9 @@ def may_serve_read_ignores_term(confirmed, read_round, is_term_committed):
 @wrong_answer(hint="wrong_return_type")
 def may_serve_read_returns_count(confirmed, read_round, is_term_committed):
     return sum(number >= read_round for number in confirmed)
+
+
+@wrong_answer(hint="miscounts_mixed_rounds")
+def may_serve_read_assumes_leader_is_listed_first(confirmed, read_round, is_term_committed):
+    followers = sum(number >= read_round for number in confirmed[1:])
+    return is_term_committed and 1 + followers > len(confirmed) // 2

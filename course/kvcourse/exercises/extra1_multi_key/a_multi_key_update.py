@@ -72,7 +72,7 @@ MAX_SAMPLE_REQUESTS = 300
         "part_names_collide": "Two saves chose the same key for different contents, so the loser overwrote the winner's part. What makes a name unique without coordination?",
         "unconditional_pointer": "You replaced a page that your caller had never seen. Which revision must the pointer still have when you switch it?",
         "mishandles_rejection": "The server rejected the pointer update, as it should. What must save_page return then?",
-        "guesses_after_timeout": "The update timed out, so its outcome is unknown. True and False both tell your caller that you know it. Which exception alone means that the server rejected the update?",
+        "guesses_after_timeout": "The update timed out, so its outcome is unknown. Your caller takes any return value as True or False. Which exception alone means that the server rejected the update?",
         "never_finishes": "Your code kept sending requests. Can a retry with the same revision ever succeed?",
     },
     compare="Random names make every attempt independent. Content hashes let versions share an unchanged part, as in Git. In both, a part never changes once written, and the pointer update is the commit point.",
@@ -394,6 +394,11 @@ async def _check_stale_saves(site: _Site) -> None:
         situation = f"B saves {page} with a stale revision: {_describe_result(result)}"
         site.require_false(result, situation)
         site.require_page(await site.load(), [(html, css, site.revision)], situation)
+    await site.start_from(OLD_PAGE)
+    result = await site.save("B", NEW_PAGES["B"], 0)
+    site.require_false(
+        result, f"a page exists; B saves with revision 0: {_describe_result(result)}"
+    )
 
 
 async def _check_timeout(site: _Site) -> None:
@@ -403,8 +408,8 @@ async def _check_timeout(site: _Site) -> None:
     if isinstance(result, NeverReturned):
         raise result
     is_stored = await site.read_pointer_revision() != site.revision
-    if result is False or (result is True and not is_stored):
-        observed = f"A's update of the pointer times out, and A returns {result}"
+    if not isinstance(result, Exception) and not (result is True and is_stored):
+        observed = f"A's update of the pointer times out, and A returns {short_repr(result)}"
         raise site.fail(observed, "an exception, or a successful retry", "guesses_after_timeout")
 
 

@@ -3,7 +3,7 @@
 Each case loses the reply, loses the request or delays the request, with or without concurrent
 writes. The learner's function runs on a new connection before any delayed request arrives, and its
 result must remain true afterward. "unknown" is correct only if reads can't decide, because the
-history was trimmed or the request is in flight. The function may also force an outcome.
+history is trimmed or stale, or the request is in flight. The function may also force an outcome.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 
 from msgspec import Struct
 from nats.aio.client import Client
-from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError, NoStreamResponseError
+from nats.js.errors import KeyWrongLastSequenceError, NoStreamResponseError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
@@ -46,7 +46,7 @@ class TimeoutCase(FrozenStruct):
     history: int
     expected: str
     description: str
-    is_stale: bool = False  # The first history ends before `revision`, as it can on nats-server.
+    is_stale: bool = False  # The first history has only the oldest entry, as it can on nats-server.
 
 
 CASES = (
@@ -54,7 +54,7 @@ CASES = (
     TimeoutCase("b", "arrives", 0, 2, 5, DONE, "stored, the ack is lost, then two more puts"),
     TimeoutCase("c", "is lost", 1, 0, 5, NOT_DONE, "the request is lost, then another client puts"),
     TimeoutCase(
-        "d", "arrives", 1, 1, 5, NOT_DONE, "rejected after another put, and the reply is lost"
+        "d", "arrives", 1, 3, 5, NOT_DONE, "rejected after another put, and the reply is lost"
     ),
     TimeoutCase("e", "is late", 0, 0, 5, UNKNOWN, "the request is delayed, with no other writes"),
     TimeoutCase("f", "arrives", 0, 5, 5, UNKNOWN, "stored, the ack is lost, five puts, history 5"),
@@ -62,6 +62,9 @@ CASES = (
     TimeoutCase(
         "h", "is late", 0, 0, 5, UNKNOWN, "a delayed request and a stale history", is_stale=True
     ),
+    TimeoutCase("i", "arrives", 0, 0, 1, DONE, "stored, the ack is lost, history 1"),
+    TimeoutCase("j", "arrives", 0, 1, 5, DONE, "stored, but a stale history", is_stale=True),
+    TimeoutCase("k", "is lost", 1, 0, 5, NOT_DONE, "lost, and a stale history", is_stale=True),
 )
 
 
@@ -83,7 +86,8 @@ CASES = (
         "overlooks_own_write": "Another write to the key caused the rejection. Could that write be your own?",
         "writes_twice": "Your value was stored twice. Which expected revision allowed the second write?",
         "claims_rival_write": "Your value was never stored. If the key was written after `revision`, whose value is it?",
-        "overwrites_rival": "You overwrote another client's value. Do you need a put to determine your update's outcome?",
+        "overwrites_rival": "You changed the key's value, which other clients rely on. Do you need to write at all? If so, which value and expected revision are harmless?",
+        "trusts_stale_history": "Your value was stored, but the first history that you read ended at `revision`. What does a missing entry prove?",
         "restores_stale_value": "You replaced the key's value with an older one. On nats-server, a lagging replica can serve the history. Is its last entry the one at `revision`?",
         "wrong_return_value": "Return 'done', 'not done' or 'unknown'.",
     },
@@ -125,12 +129,12 @@ async def _check_case(cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, 
     )
     for number in range(rng.randrange(1, 4)):
         await other_kv.put(f"noise{number}", b"-")
-    if case.is_stale:
+    if case.is_stale and case.request == "is late":
         await kv.put(KEY, STALE_VALUE)
     revision = await kv.put(KEY, f"{words[1]} by ann".encode())
     await other_kv.put("noise", b"-")
     finish = await _force_timeout(setup, case, revision)
-    newest = await _get_latest_value(other_kv)
+    newest = (await other_kv.get(KEY)).value
     learner_client = await cluster.connect()
     recorder = ExchangeRecorder({"you": learner_client})
     reader = await learner_client.jetstream().key_value("flags")
@@ -139,9 +143,11 @@ async def _check_case(cluster: BaseCluster, outcome_of: Any, case: TimeoutCase, 
     result = await call_answer(outcome_of, reader, KEY, setup.my_value, revision)
     wrote = any(exchange.subject.startswith("$KV.") for exchange in recorder.exchanges)
     await finish()
-    stored = await _count_stored(cluster, setup.my_value)
-    final_value = await _get_latest_value(other_kv)
-    is_unchanged = newest == final_value
+    values = [entry.value for entry in await other_kv.history(KEY)]
+    stored, final_value = values.count(setup.my_value), values[-1]
+    is_unchanged = final_value == newest or (
+        case.request == "is late" and final_value == setup.my_value
+    )
     is_newest = newest == setup.my_value
     hint = _diagnose(
         case, result, wrote=wrote, stored=stored, is_unchanged=is_unchanged, is_newest=is_newest
@@ -211,20 +217,6 @@ async def _put_from_other_client(setup: _TimeoutSetup, words: Iterable[str], cou
         await setup.other_kv.put(KEY, f"{word} by bo".encode())
 
 
-async def _get_latest_value(kv: KeyValue) -> bytes | None:
-    try:
-        value: bytes | None = (await kv.get(KEY)).value
-    except KeyNotFoundError:
-        return None
-    return value
-
-
-async def _count_stored(cluster: BaseCluster, my_value: bytes) -> int:
-    """Count the occurrences of `my_value` in the key's history."""
-    kv = await (await cluster.connect()).jetstream().key_value("flags")
-    return [entry.value for entry in await kv.history(KEY)].count(my_value)
-
-
 def _diagnose(
     case: TimeoutCase,
     result: object,
@@ -238,13 +230,13 @@ def _diagnose(
     outcome = result.strip().casefold() if isinstance(result, str) else result
     if outcome not in (DONE, NOT_DONE, UNKNOWN):
         return "wrong_return_value"
-    if not is_unchanged and case.request != "is late":
+    if not is_unchanged:
         return "overwrites_rival"
     if stored > 1:
         return "writes_twice"
     if case.request == "is late":
         return _diagnose_delayed_request(outcome, stored)
-    if outcome == case.expected:
+    if outcome == case.expected or (case.is_stale and outcome == UNKNOWN):
         return None
     if case.expected == UNKNOWN:
         return "overlooks_trimmed_history"
@@ -255,6 +247,8 @@ def _diagnose(
     return (
         "overlooks_own_write"
         if wrote
+        else "trusts_stale_history"
+        if case.is_stale
         else "treats_timeout_as_failure"
         if is_newest
         else "checks_only_newest"
@@ -273,6 +267,8 @@ def _describe_requirement(case: TimeoutCase, hint: str) -> str:
         return "an outcome, without changing the key's value or writing yours again"
     if case.request == "is late":
         return "an outcome that is still true after the delayed request arrives"
+    if case.is_stale:
+        return f"{case.expected!r} or {UNKNOWN!r}"
     return {
         DONE: "'done': the update is in the key's history",
         NOT_DONE: "'not done': another write took its place, so it can never be stored",

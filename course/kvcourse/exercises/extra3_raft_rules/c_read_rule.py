@@ -5,6 +5,7 @@ larger groups, consecutive reads, and a new leader whose commit index is out of 
 """
 
 from collections.abc import Iterable
+from itertools import product
 
 from msgspec.structs import replace
 
@@ -39,6 +40,7 @@ _ONLY_LEADER_CONFIRMED = (9, 0, 0), 9, True
         "serves_on_minority": "The servers that have not confirmed are a majority. Could they have elected a new leader?",
         "ignores_later_round": "This round's replies were lost, but the next round's arrived. What does a later confirmation prove about an earlier read?",
         "serves_before_own_commit": "The previous leader acked an entry, but this one doesn't yet know that it is committed. Which argument tells it to wait?",
+        "miscounts_mixed_rounds": "`confirmed` is not sorted, the leader can be at any position, and rounds can overlap. Which servers have confirmed since this read began?",
         "wrong_return_type": "Return True or False.",
     },
     compare="One solution counts confirmations; the other sorts the rounds and takes the middle one. The leader reads its state after the confirmations, although any time after the request arrived would do.",
@@ -70,6 +72,12 @@ def check(rule: ReadRule, seeds: Iterable[int]) -> Verdict:
     _check_earlier_round(rule)
     _check_later_round(rule)
     _check_new_leader(rule)
+    for confirmed in product((6, 7, 8), repeat=4):
+        arguments = confirmed, 7, True
+        expected = PAPER.may_serve_read(*arguments)
+        if max(confirmed) >= 7 and bool(actual := rule(*arguments)) != expected:
+            observed = f"may_serve_read{arguments} returned {short_repr(actual)}"
+            raise Rejected(observed, str(expected), hint="miscounts_mixed_rounds")
     return passed(f"no stale read from {count} deposed leaders")
 
 
