@@ -85,11 +85,12 @@ async def acquire_recognizes_own_name(kv, lock, owner):
 
 @wrong_answer(hint="acquire_blocks", part="acquire")
 async def acquire_waits_for_the_lock(kv, lock, owner):
-    while True:
+    for _ in range(3):
         try:
             return await kv.create(lock, owner.encode())
         except KeyWrongLastSequenceError:
             await asyncio.sleep(0.5)
+    return None
 
 
 @wrong_answer(hint="free_lock_not_acquired", part="acquire")
@@ -175,3 +176,20 @@ async def acquire_reads_token_afterward(kv, lock, owner):
         return (await kv.get(lock)).revision
     except (KeyWrongLastSequenceError, KeyNotFoundError):
         return None
+
+
+@wrong_answer(hint="check_then_put", part="acquire")
+async def acquire_puts_after_expiry(kv, lock, owner):
+    try:
+        return await acquire_catches_only_rejection(kv, lock, owner)
+    except KeyNotFoundError:
+        return await kv.put(lock, owner.encode())
+
+
+@wrong_answer(hint="check_then_put", part="acquire")
+async def acquire_puts_over_tombstone(kv, lock, owner):
+    try:
+        await kv.get(lock)
+    except KeyNotFoundError as error:
+        acquire = acquire_overwrites_owner if error.op else acquire_create_and_delete
+        return await acquire(kv, lock, owner)

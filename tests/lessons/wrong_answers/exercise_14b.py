@@ -172,6 +172,16 @@ async def elect_renews_with_token(kv, name, job):
     await _elect(kv, job, renew=renew_and_forget)
 
 
+@wrong_answer(hint="keeps_old_token", part="run_elector")
+async def elect_reacquires_without_stopping(kv, name, job):
+    async def renew_or_create(kv, revision):
+        with suppress(KeyWrongLastSequenceError):
+            return await _renew(kv, revision)
+        return await _create(kv)
+
+    await _elect(kv, job, renew=renew_or_create)
+
+
 async def _renew_ignoring(error, kv, revision):
     with suppress(error):
         return await _renew(kv, revision)

@@ -13,9 +13,9 @@ async def _list_current(cluster, bucket):
     return [replica.server for replica in await cluster.replicas(bucket) if replica.is_current]
 
 
-async def _wait_until_current(cluster, bucket, name):
+async def _wait_until_current(cluster, bucket, name, errors=(NatsError, RuntimeError)):
     while True:
-        with suppress(NatsError, RuntimeError):
+        with suppress(*errors):
             if name in await _list_current(cluster, bucket):
                 return
         await asyncio.sleep(1)
@@ -112,3 +112,22 @@ async def replace_never_wipes(cluster, old, bucket):
 @wrong_answer(hint="gives_up")
 async def replace_raises_after_five_minutes(cluster, old, bucket):
     await asyncio.wait_for(replace_when_new_is_current(cluster, old, bucket), 300)
+
+
+@wrong_answer(hint="stops_at_error")
+async def replace_catches_only_runtime_error(cluster, old, bucket):
+    new = await cluster.add_server()
+    await cluster.remove_server(old)
+    await _wait_until_current(cluster, bucket, new, [RuntimeError])
+    await cluster.replace_disk(old)
+
+
+@wrong_answer(hint="wipes_too_early")
+async def replace_when_all_listed_are_current(cluster, old, bucket):
+    await cluster.add_server()
+    await cluster.remove_server(old)
+    while True:
+        with suppress(NatsError, RuntimeError):
+            if all(replica.is_current for replica in await cluster.replicas(bucket)):
+                return await cluster.replace_disk(old)
+        await asyncio.sleep(1)

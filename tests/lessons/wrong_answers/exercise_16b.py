@@ -134,3 +134,26 @@ class ConfigClientCatchesOnlyJsonErrors(ConfigClientPolling):
         with suppress(json.JSONDecodeError):
             json.loads(entry.value or b"")
         super().handle_entry(entry)
+
+
+@wrong_answer(hint="misses_release")
+class ConfigClientPollsTooRarely(ConfigClientPolling):
+    async def follow(self, connect):
+        while True:
+            with suppress(Error):
+                kv = await connect()
+                while True:
+                    self.handle_entry(await kv.get(KEY))
+                    await asyncio.sleep(4)
+            await asyncio.sleep(0.5)
+
+
+@wrong_answer(hint="stays_disconnected")
+class ConfigClientKeepsFirstConnection(ConfigClientPolling):
+    async def follow(self, connect):
+        kv = None
+        while True:
+            with suppress(Error):
+                kv = kv or await connect()
+                self.handle_entry(await kv.get(KEY))
+            await asyncio.sleep(1)

@@ -4,10 +4,7 @@ import asyncio
 import json
 
 from kvcourse.exercises.lesson16_fleet.c_rollout import _wait_until_healthy
-from kvcourse.exercises.lesson16_fleet.fleet import (
-    KEY,
-    services_in_stage,
-)
+from kvcourse.exercises.lesson16_fleet.fleet import KEY, V1, services_in_stage
 from tests.support.wrong_answers import wrong_answer
 
 
@@ -144,8 +141,56 @@ async def rollout_watches_only_new_services(kv, publish, health, config, by):
 @wrong_answer(hint="waits_too_long")
 async def rollout_waits_20_seconds(*args):
     async def is_healthy(health, version, names):
-        if not health().keys() >= set(names):
+        if "c1" in names and "c1" not in health():
             await asyncio.sleep(10)
         return await _wait_until_healthy(health, version, names)
 
     return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="gives_up_early")
+async def rollout_treats_silence_as_failure(*args):
+    async def is_healthy(health, version, names):
+        return health().keys() >= set(names) and await _wait_until_healthy(health, version, names)
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="rolls_back_late")
+async def rollout_waits_for_every_report(*args):
+    def is_healthy(health, version, names):
+        return _wait_until_healthy(
+            lambda: health() if health().keys() >= set(names) else {}, version, names
+        )
+
+    return await _run_stages(*args, is_healthy=is_healthy)
+
+
+@wrong_answer(hint="advances_too_early")
+async def rollout_ignores_versions(kv, publish, health, config, by):
+    def read_states():
+        return {name: (config["version"], state) for name, (_, state) in health().items()}
+
+    return await _run_stages(kv, publish, read_states, config, by)
+
+
+@wrong_answer(hint="assumes_stable_version")
+async def rollout_assumes_v1(kv, publish, *args):
+    def publish_on_v1(kv, release, revision):
+        return publish(kv, release | {"stable": V1} if release["next"] else release, revision)
+
+    return await _run_stages(kv, publish_on_v1, *args)
+
+
+@wrong_answer(hint="ignores_concurrent_rollout")
+async def rollout_rereads_revision_between_stages(kv, publish, *args):
+    async def publish_on_latest(kv, release, revision):
+        latest = (await kv.get(KEY)).revision
+        return await publish(kv, release, latest if release["share"] > 5 else revision)
+
+    return await _run_stages(kv, publish_on_latest, *args)
+
+
+@wrong_answer(hint="misses_stage")
+async def rollout_omits_operator(kv, publish, health, config, by):
+    return await _run_stages(kv, publish, health, config, "")

@@ -29,7 +29,7 @@ from kvcore.sim.network.request_gate import RequestGate, interleave
 from kvcourse.exercises.lesson03_revisions.interleavings import advance_to_write, wait_for_request
 
 TTL_SECONDS = 10
-MAX_ACQUIRE_SECONDS = 4.0
+MAX_ACQUIRE_SECONDS = 0.5
 MAX_INTERLEAVINGS = 200
 WRONG_LAST_SEQUENCE = 10071
 
@@ -150,13 +150,14 @@ async def _run_scenarios(cluster: BaseCluster, learner: tuple[Any, Any], seed: i
     js = nc[holder].jetstream()
     kv = {holder: await js.create_key_value(bucket="locks", ttl=TTL_SECONDS)}
     kv[rival] = await nc[rival].jetstream().key_value("locks")
-    words = ("door", "gate", "deploy", "backup", "late", "build", "sync", "mail", "index")
+    words = ("door", "gate", "deploy", "backup", "late", "build", "sync", "mail", "index", "job")
     locks = (_LockScenario(cluster, learner, f"{word}-{rng.randrange(10, 99)}") for word in words)
     for check_lock in (_check_acquire, _check_release, _check_expiry):
         await check_lock(next(locks), kv, holder, rival)
     for write in (1, 2):
         await _check_delayed_release(next(locks), kv, holder, rival, nc[holder], write=write)
-    await _check_expiry_during_acquire(next(locks), kv, holder, rival, nc[rival])
+    for is_released in (False, True):
+        await _check_delayed_acquire(next(locks), kv, holder, rival, is_released=is_released)
     orders = await _check_concurrent_acquire(cluster, learner)
     for request in (1, 2, 3):
         await _check_paused_acquire(next(locks), kv, holder, rival, request=request)
@@ -270,23 +271,28 @@ async def _check_delayed_release(
     await scenario.expect_kept(kv[rival], rival, value, released, "check_then_delete")
 
 
-async def _check_expiry_during_acquire(
-    scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str, client: Client
+async def _check_delayed_acquire(
+    scenario: _LockScenario, kv: dict[str, KeyValue], holder: str, rival: str, *, is_released: bool
 ) -> None:
-    """Let the lock expire between the first and second requests of the rival's acquire."""
-    await scenario.acquire(kv[holder], holder)
+    """Let the rival find the lock released or about to expire, and overtake its next write."""
+    token = await scenario.acquire(kv[holder], holder)
     await scenario.wait(TTL_SECONDS - 1)
-    with RequestGate(client) as gate:
+    if is_released:
+        await scenario.release(kv[holder], token, holder)
+    with RequestGate(kv[rival]._js._nc) as gate:
         call = asyncio.ensure_future(scenario.acquire(kv[rival], rival))
         if await wait_for_request(call, gate):
             gate.deliver_next()
         scenario.lines.append(f"{rival} begins to acquire")
         await scenario.wait(2)
+        winner = await advance_to_write(call, gate) and await scenario.acquire(kv[holder], holder)
     try:
         token = await call
     except KeyNotFoundError:
         scenario.lines.append("the lock has expired, and acquire raises KeyNotFoundError")
         scenario.reject("a token or None", "expires_during_acquire")
+    if _is_token(token) and _is_token(winner):
+        scenario.reject(f"None: {holder} wrote first, during {rival}'s acquire", "check_then_put")
     if _is_token(token) and not await scenario.is_held(kv[rival]):
         scenario.reject(f"None: {rival} never wrote the key", "expires_during_acquire")
 

@@ -29,6 +29,7 @@ ElectionTest: TypeAlias = Callable[[tests.Election, Tenure], Awaitable[None]]
 SHRINK_RUNS = 8
 REQUIREMENTS = {
     tests.NoLeaseError: "a process runs the job only while it holds the lease",
+    tests.ExpiredTenureError: "job.stop() within 6 s after the pause",
     tests.NoLeaderError: "a healthy process takes over",
     tests.LostLeadershipError: "a healthy leader keeps its lease",
     tests.TokenError: "each new leader's token is a higher revision",
@@ -61,6 +62,7 @@ REQUIREMENTS = {
         "stops_while_holding": "Every renewal succeeded, but the job stopped. A leader keeps its first token for as long as it holds the lease. What calls job.stop() between two renewals?",
         "renews_with_old_revision": "The leader's own write was rejected. A renewal is an update that expects the latest revision, and each one creates a new revision. Which revision does yours expect?",
         "ignores_rejection": "A renewal was rejected, so the lease is gone, but the job kept running. Where do you call job.stop()?",
+        "keeps_old_token": "The job still has the token of the expired lease, although another process could have led in between. What must you call before job.start can take a new token?",
         "ignores_timeout": "No renewal succeeded in time, and the job outlived the lease. Do you stop the job when a renewal times out? A lease runs from the last stored write, even if its ack was slow. Can that ack, your sleep and a timeout together take longer than the TTL?",
         "waits_for_delete_marker": "Your standby waits for a watcher to report the key's removal. By default, what does a watcher receive when a key expires (lesson 08)?",
         "stops_asking": "The lease has expired, but your standby no longer tries to acquire it, or tries too rarely. For how long does the answer 'taken' stay true?",

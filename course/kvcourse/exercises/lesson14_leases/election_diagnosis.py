@@ -16,6 +16,7 @@ from kvcourse.exercises.lesson14_leases.election_tests import (
     TTL_SECONDS,
     ElectionError,
     ExitError,
+    ExpiredTenureError,
     NoLeaderError,
     NoLeaseError,
     RequestRateError,
@@ -39,6 +40,8 @@ def diagnose(error: ElectionError, run: ScenarioResult, bucket_options: Mapping[
     """Return the hint key for the mistake that most likely caused `error`."""
     if isinstance(error, RequestRateError):
         return "never_sleeps"
+    if isinstance(error, ExpiredTenureError):
+        return "keeps_old_token"
     if isinstance(error, ExitError):
         if error.__cause__ is None:
             return "gives_up"

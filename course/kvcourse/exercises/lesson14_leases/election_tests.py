@@ -48,6 +48,10 @@ class NoLeaseError(ElectionError):
     """A process ran the job without a valid lease."""
 
 
+class ExpiredTenureError(ElectionError):
+    """A process resumed after its lease had expired, and never stopped the job."""
+
+
 class NoLeaderError(ElectionError):
     """No process ran the job, although one could have acquired the lease."""
 
@@ -212,7 +216,12 @@ async def pause_leader(election: Election, first: Tenure) -> None:
     first.process.resume()
     await election.expect_stable(second, TTL_SECONDS + 1)
     second.process.kill()
-    await election.expect_leader(f"{second.process.name} was killed")
+    last = await election.expect_leader(f"{second.process.name} was killed")
+    for action in (last.process.pause, last.process.resume):  # this time, the key stays free
+        action()
+        await asyncio.sleep(TTL_SECONDS + 1)
+    if last in election.job.running:
+        raise ExpiredTenureError(f"{last.process.name}'s lease expired, but its job never stopped")
 
 
 async def partition_leader(election: Election, first: Tenure) -> None:

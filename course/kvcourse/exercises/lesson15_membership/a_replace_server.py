@@ -12,6 +12,7 @@ from random import Random
 from typing import Any
 
 from nats.errors import Error as NatsError
+from nats.errors import NoServersError
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.replicas import ReplicaStatus
@@ -34,6 +35,7 @@ OUTAGE = "two servers reboot during the copy"
 DEAD = "the old server is already dead"
 _LIMIT_SECONDS = 120.0
 _ENDLESS_SECONDS = 3_700.0
+_UNREACHABLE_SECONDS = range(1_000, 1_120)  # during the endless copy
 _QUERY_SECONDS = 0.25  # bounds the cost of a loop that polls without sleeping
 _LINK_SECONDS = 0.1
 _REBOOT_SECONDS = 5.0
@@ -82,6 +84,7 @@ class _FaultyCluster(SimulatedCluster):
         self._stall_seconds = rng.uniform(12, 20) if case == SLOW_COPY else rng.uniform(2, 5)
         self._is_frozen = False
         self._last_report: list[ReplicaStatus] = []
+        self._early_reports: list[list[ReplicaStatus]] = []
         self._queried = asyncio.Event()
         self._new: list[str] = []
         self._steps: list[str] = []
@@ -95,6 +98,9 @@ class _FaultyCluster(SimulatedCluster):
         return name
 
     async def remove_server(self, name: str) -> None:
+        if self.case == SLOW_COPY and self._faults is None:
+            # The bucket's leader may answer a query before it learns of the removal.
+            self._early_reports.append(await super().replicas(BUCKET))
         await super().remove_server(name)
         self._record(f"remove_server({name!r}) returns")
         if self.case != DEAD and not self._new:
@@ -113,6 +119,10 @@ class _FaultyCluster(SimulatedCluster):
 
     async def replicas(self, bucket: str) -> list[ReplicaStatus]:
         await asyncio.sleep(_QUERY_SECONDS)
+        if self._early_reports:
+            return self._early_reports.pop()
+        if self._is_frozen and int(self.time()) in _UNREACHABLE_SECONDS:
+            raise NoServersError
         if self._is_frozen and self._last_report:
             return list(self._last_report)
         try:
@@ -201,7 +211,8 @@ async def _check_endless_copy(cluster: _FaultyCluster, procedure: Any) -> None:
     if call.done() and not cluster.has_new_voter():
         outcome = f"raised {type(call.exception()).__name__}" if call.exception() else "returned"
         observed = f"{outcome} after {cluster.time() - start:.0f} s"
-        cluster.reject(observed, "it waits until the copy is done", "gives_up", call.exception())
+        hint = "stops_at_error" if isinstance(call.exception(), NoServersError) else "gives_up"
+        cluster.reject(observed, "it waits until the copy is done", hint, call.exception())
     call.cancel()
 
 

@@ -39,6 +39,7 @@ from kvcourse.exercises.lesson16_fleet.fleet import (
 
 UPDATE_SECONDS = 3.0  # time allowed to receive or confirm a release
 PARTITION_SECONDS = 8.0
+OUTAGE_SECONDS = 20.0  # closes the connection, and lets a backoff grow
 NAME = "c1"
 
 
@@ -146,7 +147,12 @@ async def _start_during_outage(scenario: ClientScenario) -> None:
 
 
 async def _publish_releases(scenario: ClientScenario) -> None:
-    scenario.step("a new release")
+    scenario.step("two new releases in a row")
+    await scenario.publish(make_release(V1, V2, 50, by="ann"))
+    for _ in range(round(UPDATE_SECONDS / TICK_SECONDS)):  # the second one just misses a poll
+        if scenario.service.client.get() != scenario.expected:
+            await scenario.run_for(TICK_SECONDS)
+    scenario.expect_release("misses_release")
     await scenario.publish(make_release(V1, V2, 100, by="ann"))
     await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
@@ -165,6 +171,20 @@ async def _publish_releases(scenario: ClientScenario) -> None:
     scenario.expect_release("misses_release")
     await scenario.run_for(PARTITION_SECONDS)
     scenario.expect_age("age_since_last_change", 0, UPDATE_SECONDS)
+
+
+async def _restart_servers(scenario: ClientScenario) -> None:
+    scenario.step(f"all servers are down for {OUTAGE_SECONDS:g} s, then a new release")
+    await scenario.fleet.kv._js._nc.close()  # it could reconnect to n3, which is partitioned later
+    cluster = scenario.fleet.cluster
+    for action, seconds in ((cluster.crash, OUTAGE_SECONDS), (cluster.restart, UPDATE_SECONDS)):
+        for server in cluster.servers:
+            await action(server.name)
+        await scenario.run_for(seconds)
+    scenario.fleet.kv = await scenario.fleet.operator("cy")
+    await scenario.publish(make_release(V2, by="cy"))
+    await scenario.run_for(UPDATE_SECONDS)
+    scenario.expect_release("stays_disconnected")
 
 
 async def _partition_zone(scenario: ClientScenario) -> None:
@@ -204,14 +224,14 @@ async def _serve_stale_reads(scenario: ClientScenario) -> None:
     ]
     scenario.step("n3 is partitioned; the service restarts and connects to n1")
     await fleet.cluster.partition(["n3"])
-    scenario.service.next_bucket = current_kv
+    scenario.service.home, scenario.service.next_bucket = "n1", current_kv
     await scenario.service.restart()
     await scenario.run_for(UPDATE_SECONDS)
     await scenario.publish(make_release(V1, by="bo"))
     await scenario.run_for(UPDATE_SECONDS)
     scenario.expect_release("misses_release")
     scenario.step("the service restarts again, and reaches n3, which has an older release")
-    scenario.service.next_bucket = stale_kv
+    scenario.service.home, scenario.service.next_bucket = "n3", stale_kv
     await scenario.service.restart()
     scenario.expect_release("release_not_persisted")
     await scenario.run_for(UPDATE_SECONDS)
@@ -226,7 +246,13 @@ async def _serve_stale_reads(scenario: ClientScenario) -> None:
     scenario.expect_release("applies_stale_release")
 
 
-PHASES = (_start_during_outage, _publish_releases, _partition_zone, _serve_stale_reads)
+PHASES = (
+    _start_during_outage,
+    _publish_releases,
+    _partition_zone,  # It needs a release that has not changed for a while.
+    _restart_servers,
+    _serve_stale_reads,
+)
 
 
 @exercise(
@@ -243,6 +269,7 @@ PHASES = (_start_during_outage, _publish_releases, _partition_zone, _serve_stale
         "drops_valid_release": "The service had a valid release, and gave it up. Which release should it run while the bucket is unreachable or holds an invalid value?",
         "release_not_persisted": "The service lost its release in a restart. Where could it find the release without a server?",
         "misses_release": "The servers are up, but the service has not picked up the latest release. What is follow waiting for?",
+        "stays_disconnected": "The servers are back, but the outage closed your connection for good. Does follow call connect again, and how long can it sleep between attempts?",
         "follow_exits": "follow exited, so this service will never receive another release. What ended it? A value put by hand can be empty, or not even UTF-8.",
         "accepts_invalid_release": "This value was put by hand, bypassing the publisher. Where is the last chance to validate it?",
         "applies_stale_release": "A lagging replica returned an older release. Which field of the entry shows that it is stale?",

@@ -12,6 +12,7 @@ from datetime import datetime
 from random import Random
 from typing import Any, cast
 
+from msgspec import field
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
@@ -26,6 +27,7 @@ from kvcourse.exercises.lesson16_fleet.a_publisher import publish_reads_after_re
 from kvcourse.exercises.lesson16_fleet.b_client import (
     ConfigClientWatchAndPoll as ConfigClient,
 )
+from kvcourse.exercises.lesson16_fleet.faults import delay_messages
 from kvcourse.exercises.lesson16_fleet.fleet import (
     BAKE_SECONDS,
     HUGE,
@@ -46,6 +48,8 @@ STAGES = (5, 50, 100)
 ROLLOUT_SECONDS = 120.0
 SILENT_SECONDS = 20.0
 STAGE_SECONDS = 15.0  # ten to wait for a result, and five to roll back
+MIN_WAIT_SECONDS = 9.0  # ten, less one polling interval
+LAG_SECONDS = 3.0  # as much as exercise 16b allows
 SETTLE_SECONDS = 3.0
 RECOVERY_SECONDS = 6.0  # five to roll back, and one for the service to notice
 POLL_SECONDS = 0.1
@@ -58,25 +62,24 @@ class RolloutScenario(FrozenStruct):
     rollouts: tuple[tuple[float, str, Config], ...]
     outcomes: tuple[str, ...]
     unhealthy: int = 0
-    silent: bool = False  # partition zone c during the rollout
-    rival: Config | None = None  # what another operator publishes during the last stage
+    stable: Config = field(default_factory=V1.copy)
+    is_canary_slow: bool = False
+    silent: str = ""  # the zone to partition during the rollout
+    rival: Config | None = None  # what another operator publishes during `rival_stage`
+    rival_stage: int = STAGES[-1]
     fails_late: bool = False  # a service of an earlier stage turns unhealthy during a later one
 
 
 SCENARIOS = (
     RolloutScenario("a good configuration", ((0, "ann", V2),), (DONE,)),
     RolloutScenario(
-        "a configuration that fails everywhere", ((0, "ann", HUGE),), (ROLLED_BACK,), 1
+        "a configuration that fails everywhere", ((0, "ann", HUGE),), (ROLLED_BACK,), 1, stable=V2
     ),
     RolloutScenario(
-        "a configuration that fails in zone c", ((0, "ann", LARGE),), (ROLLED_BACK,), 3
+        "zone c fails while b is partitioned", ((0, "ann", LARGE),), (ROLLED_BACK,), 3, silent="b"
     ),
     RolloutScenario(
-        "zone c fails while it is partitioned",
-        ((0, "ann", LARGE),),
-        (ROLLED_BACK,),
-        3,
-        silent=True,
+        "zone c fails while it is partitioned", ((0, "ann", LARGE),), (ROLLED_BACK,), 3, silent="c"
     ),
     RolloutScenario("two operators at once", ((0, "ann", V2), (0, "bo", V5)), (DONE, BUSY)),
     RolloutScenario(
@@ -93,6 +96,8 @@ SCENARIOS = (
         1,
         fails_late=True,
     ),
+    RolloutScenario("cy promotes v2 at 5%", ((0, "ann", V2),), (BUSY,), rival=V2, rival_stage=5),
+    RolloutScenario("the canary lags", ((0, "ann", HUGE),), (ROLLED_BACK,), 1, is_canary_slow=True),
 )
 
 
@@ -107,11 +112,14 @@ SCENARIOS = (
     ),
     wrong={
         "skips_canary": "Many services received it at once and failed together. Which one should have tried it first?",
-        "advances_too_early": "The next stage began before a failure could show. What does health() report for a service that just switched versions?",
+        "advances_too_early": "The next stage began before a failure could show. What does health() report for a service that has just switched versions, and for one that has not switched yet?",
         "treats_silence_as_healthy": "Zone c was silent. What did you know of its services when the next stage began?",
         "ignores_earlier_stage": "A service that had passed its stage became unhealthy during the next one. Which services do you watch in each stage?",
         "rolls_back_late": "A service had already reported that it was unhealthy. What was your rollout still waiting for?",
         "waits_too_long": "Zone c was silent, so its stage had no clear result. How long may a stage wait for one?",
+        "gives_up_early": "Zone c was silent, but no service had reported a failure. How long does each stage get to produce a result?",
+        "assumes_stable_version": "The fleet ran v2, but you published v1 as `stable`. Where can you read the current release?",
+        "misses_stage": "The history has no such release. Do you publish all three stages, each with by=by?",
         "no_rollback": "Your rollout has given up, but the bucket still tells some services to run the new configuration. What must you publish?",
         "trial_never_promoted": "Every service runs the new configuration, but it is still `next`. What will they run when another rollout starts?",
         "erases_history": "Entries are missing from the history. A client that has seen revision 5 ignores older ones. How does it learn of the rollback?",
@@ -136,17 +144,21 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
 async def _check_seed(
     cluster: BaseCluster, learner: Any, scenario: RolloutScenario, seed: int
 ) -> None:
-    fleet = await Fleet.open(cluster, ConfigClient)
+    fleet = await Fleet.open(cluster, ConfigClient, stable=scenario.stable)
     running = [
         asyncio.ensure_future(_roll_out(fleet, learner, *plan)) for plan in scenario.rollouts
     ]
+    if scenario.is_canary_slow and (connection := fleet.services["a1"].connection):
+        await delay_messages(connection, LAG_SECONDS)
     if scenario.silent:
         await asyncio.sleep(2)
-        with fleet.fault("zone c is partitioned"):
-            await fleet.partition_zone("c")
-            await asyncio.sleep(SILENT_SECONDS)
+        with fleet.fault(f"zone {scenario.silent} is partitioned"):
+            await fleet.partition_zone(scenario.silent)
+            await asyncio.wait(running, timeout=SILENT_SECONDS)
             await fleet.heal()
-    if scenario.rival and (revision := await _wait_for_stage(fleet, STAGES[-1], running[0])):
+    if scenario.rival and (
+        revision := await _wait_for_stage(fleet, scenario.rival_stage, running[0])
+    ):
         await publish(fleet.kv, make_release(scenario.rival, by="cy"), revision)
     if scenario.fails_late:
         rng = Random(seed)
@@ -174,10 +186,15 @@ async def _check_seed(
         required = f"at most {scenario.unhealthy} unhealthy at once"
     elif hint == "advances_too_early":
         required = f"each stage lasts until its services are no longer new, {BAKE_SECONDS:g} s"
-    if not hint and not scenario.silent and _recovered_too_late(fleet):
+    elif hint == "assumes_stable_version":
+        required = "`stable` changes only in a promotion"
+    if not hint and scenario.silent != "c" and _recovered_too_late(fleet):
         hint, required = "rolls_back_late", "a rollback within 5 s of the first unhealthy report"
-    if not hint and scenario.silent and _waited_too_long(log):
-        hint, required = "waits_too_long", "a rollback once a stage has had no result for 10 s"
+    if not hint and scenario.silent == "c":
+        hint, required = _diagnose_wait(log), "a rollback once a stage has had no result for 10 s"
+    shares = {new["share"] for new in releases if new and new.get("by") in ("ann", "bo")}
+    if not hint and len(scenario.rollouts) > 1 and (missing := set(STAGES) - shares):
+        hint, required = "misses_stage", f"a release at {min(missing)}% with the operator's name"
     if not hint:
         return
     outcomes = ", ".join(
@@ -218,9 +235,12 @@ def _advanced_too_early(log: Sequence[KeyValue.Entry]) -> bool:
     return False
 
 
-def _waited_too_long(log: Sequence[KeyValue.Entry]) -> bool:
+def _diagnose_wait(log: Sequence[KeyValue.Entry]) -> str:
     times = [cast("datetime", entry.created).timestamp() for entry in log]
-    return any(end - start > STAGE_SECONDS for start, end in itertools.pairwise(times))
+    waits = [end - start for start, end in itertools.pairwise(times)]
+    if any(wait > STAGE_SECONDS for wait in waits):
+        return "waits_too_long"
+    return "gives_up_early" if all(wait < MIN_WAIT_SECONDS for wait in waits) else ""
 
 
 def _recovered_too_late(fleet: Fleet) -> bool:
@@ -243,18 +263,19 @@ def _diagnose(
 ) -> str:
     """Return the hint key for an incorrect rollout, or "" if it was correct."""
     if unhealthy > scenario.unhealthy:
-        first = next(
-            published for published in releases if published["next"] or published["stable"] != V1
-        )
+        first = next(new for new in releases if new["next"] or new["stable"] != scenario.stable)
         if first["share"] != STAGES[0]:
             return "skips_canary"
-        return "treats_silence_as_healthy" if scenario.silent else "advances_too_early"
+        return "treats_silence_as_healthy" if scenario.silent == "c" else "advances_too_early"
     if any(result not in (DONE, ROLLED_BACK, BUSY) for result in results):
         return "wrong_return_value"
+    if scenario.stable != V1 and any(release["stable"] == V1 for release in releases):
+        return "assumes_stable_version"
     if scenario.fails_late and results == [DONE]:
         return "ignores_earlier_stage"
     if scenario.rival and results == [DONE]:
-        return "ignores_final_rejection"
+        is_final = scenario.rival_stage == STAGES[-1]
+        return "ignores_final_rejection" if is_final else "ignores_concurrent_rollout"
     outcomes = list(scenario.outcomes)
     if len(outcomes) > 1 and results != outcomes:
         is_simultaneous = scenario.rollouts[0][0] == scenario.rollouts[1][0]
@@ -266,7 +287,8 @@ def _diagnose(
         if result == DONE
     ]
     last = releases[-1]
-    if last["next"] or last["stable"] != (promoted[0] if promoted else scenario.rival or V1):
+    stable = promoted[0] if promoted else scenario.rival or scenario.stable
+    if last["next"] or last["stable"] != stable:
         return "trial_never_promoted" if DONE in results else "no_rollback"
     return "" if len(outcomes) > 1 or results == outcomes else "wrong_return_value"
 

@@ -97,6 +97,7 @@ class Service:
 
     def __init__(self, fleet: "Fleet", name: str) -> None:
         self.name, self.fleet = name, fleet
+        self.home = ZONE_SERVERS[name[0]]
         self.next_bucket: KeyValue | None = None  # overrides the next `connect`
         self.disk: dict[str, Any] = {}
         self.releases: list[Release] = []  # from the client, without consecutive repeats
@@ -147,7 +148,7 @@ class Service:
             next_bucket, self.next_bucket = self.next_bucket, None
             return next_bucket
         await self._disconnect()
-        self.connection = await self.fleet.connect(self.name, ZONE_SERVERS[self.name[0]])
+        self.connection = await self.fleet.connect(self.name, self.home)
         js = self.connection.jetstream(timeout=TIMEOUT_SECONDS)
         return await js.key_value(BUCKET)
 
@@ -205,14 +206,15 @@ class Fleet:
         cluster: BaseCluster,
         client_factory: Callable[..., Any],
         names: Iterable[str] = SERVICES,
+        stable: Config = V1,
     ) -> "Fleet":
-        """Create the bucket, publish V1 and start the services."""
+        """Create the bucket, publish `stable` and start the services."""
         fleet = cls(cluster, client_factory, names)
         js = (await fleet.connect("setup", "n1", tries=-1)).jetstream()
         fleet.kv = await js.create_key_value(
             bucket=BUCKET, replicas=len(cluster.servers), history=HISTORY
         )
-        await fleet.kv.put(KEY, json.dumps(make_release(V1, by="bootstrap")).encode())
+        await fleet.kv.put(KEY, json.dumps(make_release(stable, by="bootstrap")).encode())
         for service in fleet.services.values():
             service.start()
         fleet._tasks = [
