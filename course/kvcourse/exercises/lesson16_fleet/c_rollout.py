@@ -64,7 +64,7 @@ class RolloutScenario(FrozenStruct):
     unhealthy: int = 0
     stable: Config = field(default_factory=V1.copy)
     is_canary_slow: bool = False
-    silent: str = ""  # the zone to partition during the rollout
+    silent_zone: str = ""  # partitioned during the rollout
     rival: Config | None = None  # what another operator publishes during `rival_stage`
     rival_stage: int = STAGES[-1]
     fails_late: bool = False  # a service of an earlier stage turns unhealthy during a later one
@@ -76,10 +76,18 @@ SCENARIOS = (
         "a configuration that fails everywhere", ((0, "ann", HUGE),), (ROLLED_BACK,), 1, stable=V2
     ),
     RolloutScenario(
-        "zone c fails while b is partitioned", ((0, "ann", LARGE),), (ROLLED_BACK,), 3, silent="b"
+        "zone c fails while b is partitioned",
+        ((0, "ann", LARGE),),
+        (ROLLED_BACK,),
+        3,
+        silent_zone="b",
     ),
     RolloutScenario(
-        "zone c fails while it is partitioned", ((0, "ann", LARGE),), (ROLLED_BACK,), 3, silent="c"
+        "zone c fails while it is partitioned",
+        ((0, "ann", LARGE),),
+        (ROLLED_BACK,),
+        3,
+        silent_zone="c",
     ),
     RolloutScenario("two operators at once", ((0, "ann", V2), (0, "bo", V5)), (DONE, BUSY)),
     RolloutScenario(
@@ -150,10 +158,10 @@ async def _check_seed(
     ]
     if scenario.is_canary_slow and (connection := fleet.services["a1"].connection):
         await delay_messages(connection, LAG_SECONDS)
-    if scenario.silent:
+    if scenario.silent_zone:
         await asyncio.sleep(2)
-        with fleet.fault(f"zone {scenario.silent} is partitioned"):
-            await fleet.partition_zone(scenario.silent)
+        with fleet.fault(f"zone {scenario.silent_zone} is partitioned"):
+            await fleet.partition_zone(scenario.silent_zone)
             await asyncio.wait(running, timeout=SILENT_SECONDS)
             await fleet.heal()
     if scenario.rival and (
@@ -188,9 +196,9 @@ async def _check_seed(
         required = f"each stage lasts until its services are no longer new, {BAKE_SECONDS:g} s"
     elif hint == "assumes_stable_version":
         required = "`stable` changes only in a promotion"
-    if not hint and scenario.silent != "c" and _recovered_too_late(fleet):
+    if not hint and scenario.silent_zone != "c" and _recovered_too_late(fleet):
         hint, required = "rolls_back_late", "a rollback within 5 s of the first unhealthy report"
-    if not hint and scenario.silent == "c":
+    if not hint and scenario.silent_zone == "c":
         hint, required = _diagnose_wait(log), "a rollback once a stage has had no result for 10 s"
     shares = {new["share"] for new in releases if new and new.get("by") in ("ann", "bo")}
     if not hint and len(scenario.rollouts) > 1 and (missing := set(STAGES) - shares):
@@ -266,7 +274,7 @@ def _diagnose(
         first = next(new for new in releases if new["next"] or new["stable"] != scenario.stable)
         if first["share"] != STAGES[0]:
             return "skips_canary"
-        return "treats_silence_as_healthy" if scenario.silent == "c" else "advances_too_early"
+        return "treats_silence_as_healthy" if scenario.silent_zone == "c" else "advances_too_early"
     if any(result not in (DONE, ROLLED_BACK, BUSY) for result in results):
         return "wrong_return_value"
     if scenario.stable != V1 and any(release["stable"] == V1 for release in releases):
