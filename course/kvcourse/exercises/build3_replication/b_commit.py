@@ -94,7 +94,7 @@ def _check_majority_commit(factory: Callable[..., Any], seed: int) -> Iterator[R
 
 
 def expect_commit_of_acked_entry(group: RaftHarness) -> None:
-    """Let a append another entry while b's ack is in flight. The two must be a majority."""
+    """Check the commit index after a put overtakes b's ack. Servers a and b must be a majority."""
     group.replicate("a")
     group.put("a", "y=2")
     group.time_out("a")

@@ -136,7 +136,7 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
         await harness.expect_none(key, "ignores_delete")
     await harness.expect_text(key, word, "ignores_delete")
 
-    key, bad_byte = rng.choice(KEYS), rng.randrange(128, 160)  # Not printable in Latin-1 either.
+    key, bad_byte = rng.choice(KEYS), rng.randrange(128, 160)  # invalid UTF-8, unprintable Latin-1
     await harness.change("put", key, b"caf" + bytes([bad_byte]) + b" menu" + bytes([bad_byte]))
     required = "printable text that contains 'caf' and 'menu' and marks the invalid bytes"
     await harness.expect(key, _is_readable, required, "mishandles_invalid_utf8")
