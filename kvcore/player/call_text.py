@@ -7,6 +7,7 @@ from kvcore.dataframes import decode_text
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.kv_protocol import (
     KEY_NOT_FOUND,
+    NO_RESPONDERS,
     KeyReply,
     KeyRequest,
     parse_reply,
@@ -62,8 +63,10 @@ def describe_reply(reply: KeyReply) -> tuple[str, str]:
     """Return a reply as a phrase, such as "5, revision 7", and as a label."""
     if reply == KEY_NOT_FOUND:
         return "no such key", "→ none"
+    if reply == NO_RESPONDERS:
+        return "refused", "✗ refused"
     if reply.outcome == "failed":
-        return f"rejected, {describe_error(reply)}", "✗ rejected"
+        return f"rejected, {reply.error}", "✗ rejected"
     if reply.value is not None:
         value = "a tombstone" if reply.is_tombstone else decode_text(reply.value) or "nothing"
         return f"{value}, revision {reply.revision}", f"→ {value}"
@@ -72,8 +75,3 @@ def describe_reply(reply: KeyReply) -> tuple[str, str]:
     if reply.is_duplicate:
         return f"dropped as a duplicate of revision {reply.revision}", "→ duplicate"
     return f"stored as revision {reply.revision}", f"→ rev {reply.revision}"
-
-
-def describe_error(reply: KeyReply) -> str:
-    """Return the error of a failed request."""
-    return "no responders" if reply.error == "503" else reply.error or ""

@@ -43,6 +43,7 @@ class KeyReply(FrozenStruct):
 
 
 KEY_NOT_FOUND = KeyReply("failed", error="key not found")
+NO_RESPONDERS = KeyReply("failed", error="503")
 
 
 def parse_request(subject: str, headers: bytes, payload: bytes) -> KeyRequest | None:

@@ -46,7 +46,7 @@ LOGS = tuple((index, term) for index in range(1, 5) for term in range(1, index +
 # Two-digit numbers detect rules that compare (index, term) as text.
 LOG_ENDS = (*LOGS, (9, 2), (10, 2), (12, 9), (12, 10), (40, 2))
 _ELECTION_SECONDS = 3.0
-_SAFETY_REQUIREMENT = "at most one leader per term, and every leader has all committed entries"
+_SAFETY_REQUIREMENT = "at most one leader per term, and each new leader has all committed entries"
 
 
 @exercise(

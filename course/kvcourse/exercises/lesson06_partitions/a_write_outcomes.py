@@ -24,14 +24,14 @@ ANSWERS = (ACKED, ERROR, UNKNOWN)
 SIMULATION_SEED = 4
 
 _WRITES: dict[str, tuple[str, dict[object, str]]] = {
-    "w1": (UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "expects_error_across_partition"}),
+    "w1": (UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "expects_refusal_across_partition"}),
     "w2": (ACKED, {ERROR: "overlooks_majority", UNKNOWN: "overlooks_majority"}),
     "w3": (UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "overlooks_forwarding"}),
     "w4": (UNKNOWN, {ACKED: "expects_isolated_leader_ack", ERROR: "expects_instant_detection"}),
     "w5": (ERROR, {UNKNOWN: "overlooks_step_down", ACKED: "expects_isolated_leader_ack"}),
     "w6": (ACKED, {ERROR: "overlooks_new_election", UNKNOWN: "overlooks_new_election"}),
 }
-_REPLY = "what this client receives within a second: an ack, an error, or nothing"
+_REPLY = "what this client receives within a second: an ack, a refusal, or nothing"
 _QUESTIONS = {
     name: Question(*write, ANSWERS, required=_REPLY) for name, write in _WRITES.items()
 } | {
@@ -42,7 +42,7 @@ _QUESTIONS = {
             "w2": "overlooks_later_commit",
             "w3": "expects_merge",
             "w4": "expects_uncommitted_write",
-            "w5": "expects_rejected_write",
+            "w5": "expects_refused_write",
         },
         ("w1", "w2", "w3", "w4", "w5", "w6"),
         required="the last write that a majority committed",
@@ -55,22 +55,22 @@ _quiz = questionnaire(
     names=("outcomes",),
     hints=(
         "For each write, ask which server must accept it and how many others that server can reach.",
-        "An ack needs three of five. An error means that the server knows of no subscriber, as after it steps down. A follower keeps forwarding to an unreachable leader, so the put times out: unknown.",
-        "n1 keeps forwarding Ann's puts to n3, and they time out. Once isolated, n3 soon steps down and then returns errors. The other four elect a new leader.",
+        "An ack needs three of five. A leader that has stepped down refuses a put. A follower keeps forwarding to an unreachable leader, so the put times out: unknown.",
+        "n1 keeps forwarding Ann's puts to n3, and they time out. Once isolated, n3 soon steps down and then refuses puts. The other four elect a new leader.",
     ),
     questions=_QUESTIONS,
     wrong={
         "expects_minority_ack": "n1 and n2 are two of five. How many servers must store a write before it is acked?",
-        "expects_error_across_partition": "An error is a reply. The partition silently drops the request to the leader, so which server would send one?",
+        "expects_refusal_across_partition": "A refusal is a reply. The partition silently drops the request to the leader, so which server would send one?",
         "overlooks_majority": "Bo is connected to the leader, which can reach n4 and n5. Is that a majority?",
         "overlooks_forwarding": "n1 forwards the put to the last leader it knew. What happened to Bo's put in Experiment 2?",
         "expects_isolated_leader_ack": "n3 is isolated. How many servers can store the put?",
         "expects_instant_detection": "n3 was isolated only a moment ago. How could it already know that it has lost its quorum?",
-        "overlooks_step_down": "What does a leader do after two seconds without a quorum? What does a server reply when a subject has no subscriber?",
+        "overlooks_step_down": "What does a leader do after two seconds without a quorum? What happened to Ann's second put in Experiment 1?",
         "overlooks_new_election": "Four servers have been connected for two seconds without n3. What have they done in that time?",
         "expects_merge": "Neither w1 nor w3 reached a leader. Is either in any log?",
         "expects_uncommitted_write": "w4 reached a leader that could not commit it. What happens to n3's log when the partition heals?",
-        "expects_rejected_write": "w5 failed with 'no response from stream'. Can that request have been stored?",
+        "expects_refused_write": "w5 was refused. Can that request have been stored?",
         "overlooks_later_commit": "w2 was committed. Was anything committed after it?",
     },
     takeaway="A simulation of five servers gave the same outcomes.",

@@ -44,7 +44,7 @@ SEARCHES: Searches = (
     (Bounds(terms=3, proposals=1, restarts=1, states=6_000), _ELECTED),
 )
 
-_SAFETY_REQUIREMENT = "at most one leader per term, and every leader has all committed entries"
+_SAFETY_REQUIREMENT = "at most one leader per term, and each new leader has all committed entries"
 
 
 class PendingWork(NamedTuple):
