@@ -7,7 +7,7 @@ The patterns match the descriptions in `interop/test_calls_during_faults.py` and
 import re
 
 ALLOWED = {
-    "Listing just after a replica returns, or rarely without a fault": (
+    "Listing just after a replica returns, or without a fault": (
         r".*, (history|keys|new_watch): (stale|incomplete|NoKeysError)"
     ),
     "Durable consumer after a server is lost": (
