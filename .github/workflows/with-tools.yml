@@ -31,7 +31,8 @@ jobs:
       - uses: actions/setup-node@v6
         with:
           node-version: "22"
-      - run: sudo apt-get update && sudo apt-get install -y chromium strace && pip install uv
+      # The runner has Chromium. Ubuntu's package is a snap, which can't read the tests' temporary pages.
+      - run: sudo apt-get update && sudo apt-get install -y strace && pip install uv
       - run: make ${{ inputs.make-args }}
         env:
           KVCORE_REQUIRE: git,go,browser,strace,node,rocksdb,docker,newer-python
