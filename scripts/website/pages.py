@@ -29,9 +29,7 @@ _TEMPLATES = jinja2.Environment(
 # visited lesson and start a kernel for each.
 _RUN = "live/lab/index.html?path=work/{0}&workspace={1}"
 _TEMPLATES.globals["run"] = lambda lesson: _RUN.format(course.locate(lesson), lesson.stem)
-_ROW = re.compile(
-    r"^\| \[.+\]\(course/(?:extras/)?(?P<name>\w+)\.ipynb\) \| (?P<topics>.+) \|$", re.MULTILINE
-)
+_ROW = re.compile(r"(?P<name>\w+)\.ipynb\) \| (?P<topics>.+) \| \d+ \|")
 # The pages are all in one folder.
 _LINK = re.compile(r'href="(?:\.\./)?(?:extras/|examples/)?(\w+)\.(?:ipynb|py)\b')
 _SAVE = "[*Out.values()][-1].save({path!r}, {title!r})"
@@ -113,9 +111,9 @@ def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
 
 
 def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> None:
-    """Write the home page, with the animation and the README's table of lessons."""
-    readme = (course.COURSE.parent / "README.md").read_text("utf-8")
-    topics = {row["name"]: markdown2html(row["topics"]) for row in _ROW.finditer(readme)}
+    """Write the home page, with the animation and the start page's table of lessons."""
+    start_page = _read_text(course.COURSE / course.START_PAGE)
+    topics = {row["name"]: markdown2html(row["topics"]) for row in _ROW.finditer(start_page)}
     with Simulation(3, seed=7) as simulation:
         simulation.run(split(simulation))
         player(SimulatedCluster(simulation)).save(folder / "split.html", "A network splits")
@@ -135,8 +133,7 @@ def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> 
 
 
 def _write_text_page(folder: Path, notebook: Path) -> None:
-    cells = nbformat.read(notebook, as_version=4).cells
-    body = _link_to_pages(markdown2html("\n\n".join(cell.source for cell in cells)))
+    body = _link_to_pages(markdown2html(_read_text(notebook)))
     _write(folder / f"lessons/{notebook.stem}.html", "page.html", title=title(notebook), body=body)
 
 
@@ -144,6 +141,10 @@ def _write_example(folder: Path, example: Path) -> None:
     """Show a Python file as a page, because a browser may only offer to download the file."""
     code = Highlight2HTML(pygments_lexer="python")(example.read_text("utf-8"))
     _write(folder / f"lessons/{example.stem}.html", "example.html", title=example.name, body=code)
+
+
+def _read_text(notebook: Path) -> str:
+    return "\n\n".join(cell.source for cell in nbformat.read(notebook, as_version=4).cells)
 
 
 def _link_to_pages(html: str) -> str:

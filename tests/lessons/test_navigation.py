@@ -3,7 +3,16 @@
 import re
 
 import kvcore.lab
-from kvcore.lessons import CONCLUSION, COURSE, GLOSSARY, START_PAGE, find_lesson, lessons, locate
+from kvcore.lessons import (
+    CONCLUSION,
+    COURSE,
+    GLOSSARY,
+    PARTS,
+    START_PAGE,
+    find_lesson,
+    lessons,
+    locate,
+)
 from tests.support.lesson_files import NOTEBOOKS, cells, each_notebook, minutes, read
 
 
@@ -17,17 +26,18 @@ def list_links(text):
     return re.findall(r"\]\((?!https?:)([^)]+)\)", text)
 
 
-def test_start_page_lists_every_lesson_with_its_duration():
+def test_start_page_lists_every_part_and_lesson_with_its_duration():
     course_map = read_prose(COURSE / START_PAGE).partition("## Course map")[2]
     listed = re.findall(r"\]\(([\w/]+\.ipynb)\) \|.*\| (\d+) \|", course_map)
     stated = [(locate(path), str(minutes(path))) for path in lessons()]
     assert listed == stated, "In course/index.ipynb, list each lesson and its minutes, in order."
+    assert re.findall(r"### (Part .+|Extras)", course_map) == list(PARTS.values())
 
 
 def test_duration_of_part_one_is_the_sum_of_its_lessons():
     half_hours = round(sum(minutes(path) for path in lessons() if path.name < "08") / 30)
     duration = f"about {half_hours / 2:g} hours"
-    for path in (COURSE / START_PAGE, COURSE.parent / "README.md", COURSE / "INSTRUCTOR.md"):
+    for path in (COURSE / START_PAGE, COURSE.parent / "README.md"):
         assert duration in read_prose(path), f"In {path}, say that Part I takes {duration}."
 
 

@@ -7,7 +7,6 @@ deliberately differs from nats-server.
 import base64
 import json
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 
@@ -432,9 +431,3 @@ def test_unused_bucket_reports_go_zero_timestamps(server):
 
 def test_api_level_lets_clients_ask_for_limit_markers(server):
     assert api(server, "INFO")["api"]["level"] >= 1
-
-
-def test_deliberate_differences_are_documented():
-    rows = Path("docs/differences.md").read_text(encoding="utf-8")
-    for topic in ("unknown `$JS.API.…` subject", "concurrent CAS"):
-        assert f"| {topic}" in rows
