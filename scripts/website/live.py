@@ -36,7 +36,7 @@ def build(folder: Path) -> None:
         packages.install(root / "static/pyodide")
         shutil.rmtree(folder, ignore_errors=True)
         _build_jupyterlite(root, folder)
-    _add_loading_banner(folder)
+    _add_scripts(folder)
 
 
 def list_startup_files(folder: Path) -> list[str]:
@@ -61,8 +61,8 @@ def _build_settings() -> dict[str, object]:
     }
 
 
-def _add_loading_banner(folder: Path) -> None:
-    """Add a status banner, because JupyterLab shows neither loading progress nor failures."""
+def _add_scripts(folder: Path) -> None:
+    """Add a banner for loading progress and failures, and the workaround in `saving.js`."""
     loader = jinja2.FileSystemLoader(Path(__file__).with_name("templates"))
     template = jinja2.Environment(loader=loader).get_template("loading.html")
     page = folder / "lab/index.html"

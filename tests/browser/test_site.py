@@ -37,6 +37,19 @@ with sweeps._open_text_bar(1):
 """
 ASK_AFTER = "from kvcore.lab.jupyterlite import long_cells\nlong_cells.ASK_SECONDS = float('{}')"
 CHECK = "from kvcore.lab import check\ncheck('01a', get_text)"
+EDIT_DURING_SAVE = """const {context} = lesson, {contents} = app.serviceManager, states = [];
+while (context.model.dirty) await new Promise(requestAnimationFrame);
+await context.save();  // after this, no real autosave is running or queued
+context.saveState.connect((_, state) => states.push(state));
+const autosave = context.save().then(() => context.model.dirty);
+const release = await new Promise(held => contents.save = (...args) => {
+    delete contents.save;  // hold only this write
+    return new Promise(held).then(() => contents.save(...args));
+});
+cells.at(-1).setSource('# a late edit');
+const manual = app.commands.execute('docmanager:save').then(() => context.model.dirty);
+release();
+return {dirty: [await autosave, await manual], overlapped: states[1] === 'started'};"""
 
 
 @pytest.fixture(scope="session")
@@ -88,6 +101,7 @@ def list_broken_links(page, base):
 def test_home_page_animates_and_links_to_first_lesson(site, page, screenshots):
     _, base = site
     page.goto(base)
+    assert page.locator(".lessons td:empty").count() == 0, "a lesson has no topics"
     moment = page.frame_locator("#split").locator(".now")
     moment.wait_for()
     shown = moment.inner_text()
@@ -175,8 +189,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     page.locator(".kv-progress").wait_for(state="detached")
     lab.run(ASK_AFTER.format("inf"))
 
-    # Wait for the autosave. A manual save that overlaps with it can open a conflict dialog.
-    lab.js("while (lesson.context.model.dirty) await new Promise(requestAnimationFrame);")
+    assert lab.js(EDIT_DURING_SAVE) == {"dirty": [True, False], "overlapped": False}
     count = len(notebooks()) + 3  # and the start page, the glossary and the conclusion
     assert f"{count} notebooks" in lab.run("from kvcore.lab import pack_work\npack_work()")
     packed = lab.js("return (await app.serviceManager.contents.get('work/work.zip')).size;")
@@ -186,6 +199,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     served.write_text(served.read_text().replace("survives a crash", "survives an update"))
     lab = open_lesson(page, address)
     assert "always the same" in lab.text()
+    assert lab.js("return cells.some(cell => cell.source === '# a late edit');")
     lab.run("from kvcore.lab import progress\nprogress('01')")
     page.get_by_role("row", name="01a ✓ passed").last.wait_for(state="attached")
 
