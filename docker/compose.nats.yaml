@@ -1,6 +1,7 @@
 # A three-node nats-server cluster. It can run alongside the kvcore cluster of compose.yaml.
 #
 #   (umask 077; echo "NATS_PASSWORD=$(openssl rand -hex 16)" > docker/.env)      once
+#   chmod a+r docker/nats.conf
 #   docker compose -f docker/compose.nats.yaml up -d
 #   docker compose -f docker/compose.nats.yaml down       -v deletes the data, too
 #

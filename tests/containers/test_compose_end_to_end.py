@@ -33,6 +33,7 @@ for cell in nbclient.execute(notebook).cells:
     print(cell.outputs[-1].data["text/plain"])
 """
 INSPECT_LAB = "import os; print(os.getuid(), len(os.listdir('kvcore-course')) > 10)"
+FIND_ENV = "import pathlib; print(*pathlib.Path('/opt/kvcore').rglob('.env'))"
 
 
 @pytest.fixture
@@ -51,6 +52,15 @@ def bases() -> dict[str, str]:
     return {"KVCORE_BASE": base, "KVCORE_LAB_BASE": LAB_BASE}
 
 
+def copy_with_strict_umask(target: Path) -> str:
+    """Copy the build context, add `.env` files, and return the path of its compose.yaml."""
+    names = ".dockerignore LICENSE course docker docs kvcore pyproject.toml scripts"
+    subprocess.run(["cp", "-R", *names.split(), target], cwd=ROOT, umask=0o077, check=True)
+    for folder in ("docker", "course/examples"):
+        (target / folder / ".env").touch()
+    return str(target / "docker/compose.yaml")
+
+
 def status(url: str) -> int:
     try:
         with urllib.request.urlopen(url, timeout=HANG_S) as answer:
@@ -65,7 +75,8 @@ def test_jupyterlab_requires_token_reaches_servers_and_runs_part_one(
 ) -> None:
     *ports, port = free_ports(4)
     variables = bases | {f"N{at + 1}_PORT": str(each) for at, each in enumerate(ports)}
-    with compose_project("compose.yaml", tmp_path, variables | {"LAB_PORT": str(port)}) as project:
+    file = copy_with_strict_umask(tmp_path)
+    with compose_project(file, tmp_path, variables | {"LAB_PORT": str(port)}) as project:
         project.do("up", "-d", "--build")
         project.healthy(4)
         address = re.search(
@@ -79,6 +90,7 @@ def test_jupyterlab_requires_token_reaches_servers_and_runs_part_one(
         assert status(address[0]) == 200
         in_lab = partial(project.do, "exec", "-T", "lab")
         assert in_lab("python3", "-c", INSPECT_LAB).split() == ["10001", "True"]
+        assert in_lab("python3", "-c", FIND_ENV).split() == []
         cell = re.search(r"```python\n([^`]*Cluster\.nats[^`]*)```", GUIDE)[1]
         assert in_lab("python3", "-c", RUN_TWICE, cell).split() == ["1", "2"]
         assert "kvcore" in project.do("exec", "-T", "n1", "kvcore", "serve", "--version")
