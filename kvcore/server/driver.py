@@ -452,15 +452,24 @@ class Driver:
             self._sync_waiter.cancel()
         self._report_failure(reason)
 
-    def wait_until_synced(self) -> asyncio.Future[None]:
-        """Return a future that completes when no write is waiting for an fsync.
+    async def wait_until_synced(self, store_dir: str, warn: Callable[[str], None]) -> None:
+        """Return when no write is waiting for an fsync, and call `warn` if that takes long.
 
         The server awaits this at startup before accepting clients. It is canceled if the server
         fails or stops first.
         """
         self._sync_waiter = self._loop.create_future()
         self._schedule()
-        return self._sync_waiter
+        warning = (
+            f"Startup waits for a write to {store_dir}. If that disk is full, free space on it, "
+            "or stop the server and move the directory to a larger disk. Don't delete files in "
+            "the directory"
+        )
+        timer = self._loop.call_later(limits.SLOW_START_NS / SECOND_NS, warn, warning)
+        try:
+            await self._sync_waiter
+        finally:
+            timer.cancel()
 
     def stop_waiting(self) -> None:
         """Cancel `wait_until_synced`, for a server that is stopped while its disk is still full."""

@@ -5,6 +5,7 @@ exits, even after an exception. To inject faults such as power cuts, use `kvcore
 """
 
 import asyncio
+import logging
 import os
 import threading
 import weakref
@@ -225,7 +226,7 @@ class _Running:
         )
         core.on_failure = driver.fail
         try:
-            await driver.wait_until_synced()
+            await driver.wait_until_synced(settings.store_dir, logging.getLogger(__name__).warning)
         except asyncio.CancelledError:
             if self.failures:
                 raise ServerFailedError(self.failures[0]) from None

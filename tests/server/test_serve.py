@@ -337,8 +337,10 @@ def test_disk_failure_stops_server_without_ack(tmp_path):
         eventually(lambda: any("[FTL]" in line and "error" in line for line in server.lines))
 
 
-@pytest.mark.parametrize("way", ["room", "sigterm"])
-def test_startup_on_full_disk_waits_for_space_or_sigterm(tmp_path, way):
+@pytest.mark.parametrize(
+    ("way", "logged"), [("room", "Startup waits for a write"), ("sigterm", "disk: status full")]
+)
+def test_startup_on_full_disk_waits_for_space_or_sigterm(tmp_path, way, logged):
     store, full = tmp_path / "store", tmp_path / "full"
     with running("kvcore", store=store):
         pass
@@ -346,7 +348,7 @@ def test_startup_on_full_disk_waits_for_space_or_sigterm(tmp_path, way):
     command = [*on_bad_disk("ENOSPC", full), "-a", "127.0.0.1", "-p", "-1", "-sd", str(store)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         lines = iter(process.stderr)
-        earlier_lines = list(takewhile(lambda line: "disk: status full" not in line, lines))
+        earlier_lines = list(takewhile(lambda line: logged not in line, lines))
         assert not any("Server is ready" in line for line in earlier_lines)
         if way == "room":
             full.unlink()
