@@ -12,9 +12,11 @@ import pytest
 from kvcore.lab.checks import sandbox
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runtime import runner
+from kvcore.sim.runtime.coroutine_stack import is_library_file
 from kvcore.sim.runtime.cpu_time import Moment
 from kvcore.sim.runtime.loop import VirtualLoop
 from kvcore.sim.runtime.user_clocks import patch_user_clocks
+from tests.support.require import ROOT
 
 
 @pytest.fixture
@@ -61,6 +63,23 @@ def test_libraries_and_threads_never_read_virtual_time(loop):
     with patch_user_clocks():
         runner.run(loop, read_clocks())
     assert loop.clock_reads == 1
+
+
+@pytest.mark.parametrize(
+    ("file", "is_library"),
+    [
+        (".venv/lib64/python3.13/site-packages/nats/errors.py", True),
+        (".local/lib/python3.13/site-packages/nats/errors.py", True),
+        (r"AppData\Roaming\Python\Python313\site-packages\nats\errors.py", True),
+        ("/usr/lib/python3/dist-packages/nats/errors.py", True),
+        (ROOT / "kvcore" / "limits.py", True),
+        (ROOT / "kvcore-data" / "app.py", False),
+        (ROOT / "course" / "kvcourse_notes.py", False),
+        ("work/website-packages/app.py", False),
+    ],
+)
+def test_distinguishes_libraries_from_user_code(file, is_library):
+    assert is_library_file(str(file)) == is_library
 
 
 def test_check_patches_the_globals_of_an_answer(loop):
