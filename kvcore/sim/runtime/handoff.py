@@ -15,6 +15,7 @@ import traceback
 import types
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextlib import contextmanager
+from contextvars import Context
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from kvcore.sim.errors import NotSupportedError
@@ -31,6 +32,7 @@ class _Leg(NamedTuple):
     loop: Any
     task: Any
     start: asyncio.Future[None] | None = None
+    context: Context | None = None
 
 
 class Handoff(Generic[T]):
@@ -55,7 +57,7 @@ class Handoff(Generic[T]):
         Args:
             loop: The loop to start on; None for the caller's.
             on_loop_switch: Called when the loop that the coroutine left has stopped.
-            on_cancel: See `runner.run`.
+            on_cancel: See `runner.run_task`.
         """
         __tracebackhide__ = True
         self._leg = self._prepare(loop)
@@ -105,6 +107,7 @@ class Handoff(Generic[T]):
     def _run_leg(self, leg: _Leg, on_cancel: Callable[[BaseException], None] | None) -> None:
         __tracebackhide__ = True
         assert leg.start is not None
+        assert leg.context is not None
         reasons: list[BaseException] = []
 
         def report(reason: BaseException) -> None:
@@ -113,7 +116,8 @@ class Handoff(Generic[T]):
                 on_cancel(reason)
 
         leg.start.set_result(None)
-        runner.run_task(leg.loop, leg.task, self._coroutine, report if on_cancel else None)
+        with runner.share_variables(leg.context):
+            runner.run_task(leg.loop, leg.task, self._coroutine, report if on_cancel else None)
         # The coroutine may have moved on before the old loop could cancel it.
         if any(isinstance(reason, KeyboardInterrupt) for reason in reasons):
             self._is_interrupted = True
@@ -149,7 +153,8 @@ class Handoff(Generic[T]):
             await start
             await self._step()
 
-        return _Leg(loop, loop.create_task(resume()), start)
+        context = Context()  # filled when the leg starts
+        return _Leg(loop, loop.create_task(resume(), context=context), start, context)
 
     @types.coroutine
     def _step(self) -> Generator[object, None, None]:

@@ -19,6 +19,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext
+from contextvars import Context, copy_context
 from types import FrameType
 from typing import Any, TypeVar
 
@@ -30,6 +31,18 @@ from kvcore.sim.runtime.loop import VirtualLoop
 T = TypeVar("T")
 _BUSY_SECONDS = 0.1  # after this long without an await, code counts as busy
 _MAX_CANCEL_ATTEMPTS = 3  # a task may ignore cancellation
+
+
+@contextmanager
+def share_variables(task_context: Context) -> Iterator[Context]:
+    """Copy the caller's context variables to a task's context, and back after the block."""
+    for variable, value in copy_context().items():
+        task_context.run(variable.set, value)
+    try:
+        yield task_context
+    finally:
+        for variable, value in task_context.items():
+            variable.set(value)
 
 
 @contextmanager
@@ -58,22 +71,15 @@ def enter_loop(loop: asyncio.AbstractEventLoop | None, task: asyncio.Task[Any] |
         asyncio.tasks._enter_task(loop, task)  # noqa: SLF001
 
 
-def run(
-    loop: VirtualLoop,
-    coroutine: Coroutine[Any, Any, T],
-    on_cancel: Callable[[BaseException], None] | None = None,
-) -> T:
+def run(loop: VirtualLoop, coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to completion on `loop`, which must not be running.
-
-    `on_cancel` receives a stall or interrupt before the coroutine is canceled. IPython's coroutine
-    swallows CancelledError, so its caller has to display the cause itself.
 
     Raises:
         SimulationStalled: The coroutine was canceled because it stalled.
         KeyboardInterrupt: The coroutine was canceled by an interrupt.
     """
     main: asyncio.Task[T] = loop.create_task(coroutine)
-    return run_task(loop, main, coroutine, on_cancel)
+    return run_task(loop, main, coroutine, on_cancel=None)
 
 
 def run_task(
@@ -82,7 +88,11 @@ def run_task(
     coroutine: Coroutine[Any, Any, object],
     on_cancel: Callable[[BaseException], None] | None,
 ) -> T:
-    """Run an existing task to completion. If it stalls, report where `coroutine` is waiting."""
+    """Run an existing task to completion. If it stalls, report where `coroutine` is waiting.
+
+    `on_cancel` receives a stall or interrupt before the coroutine is canceled. IPython's coroutine
+    swallows CancelledError, so its caller has to display the cause itself.
+    """
     __tracebackhide__ = True
     loop.describe_wait = lambda: describe_wait(coroutine)
     reason: BaseException | None = None
