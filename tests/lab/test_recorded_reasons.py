@@ -167,10 +167,12 @@ def test_custom_append_rule_may_truncate_what_the_leader_has():
     assert [text for text in texts if "the leader doesn't have it" in text] == []
 
 
-def test_canceled_call_has_not_timed_out():
-    async def cancel(cluster, kv):
+@pytest.mark.parametrize("old_style", [False, True])
+def test_canceled_call_has_not_timed_out(old_style):
+    async def cancel(cluster, _kv):
         await cluster.pause("n1")
-        task = asyncio.create_task(kv.put("k", b"2"))
+        (client,) = cluster.clients
+        task = asyncio.create_task(client.request("$KV.b.k", b"2", old_style=old_style))
         await asyncio.sleep(0.1)
         task.cancel()
         await asyncio.sleep(0.01)
