@@ -74,6 +74,8 @@ def test_nats_server_lifecycle_preserves_data(monkeypatch):
         kv = await bucket(cluster, "b")
         assert await kv.put("key", b"value") == 1
         assert cluster.clients[0]._server_info["go"].startswith("go1.")
+        with pytest.raises(NotSupportedError, match="direct=False"):
+            await cluster.set_read_mode("b", "leader")
         assert repr(cluster) == "Cluster nats-processes · n1 up · 1 client"
         await cluster.pause()
         assert repr(cluster.servers) == "[n1 paused]"
