@@ -1,9 +1,13 @@
-"""Tests for building container images from local binaries."""
+"""Tests for pulling and building container images."""
 
+import json
+import os
 import shutil
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
+import docker
 import pytest
 
 from kvcore import doctor
@@ -39,3 +43,27 @@ def test_ignores_script_named_nats_server(monkeypatch: pytest.MonkeyPatch, tmp_p
     script.write_text("#!/bin/sh\n")
     monkeypatch.setattr(doctor, "find_executables", lambda _name: iter([str(script)]))
     assert images._find_nats_binary() is None
+
+
+@pytest.mark.filterwarnings("ignore:docker-credential-absent not installed")
+@pytest.mark.parametrize(
+    ("image", "config"),
+    [
+        ("nats", {"credsStore": "absent"}),
+        ("nats", {"credsStore": "silent"}),
+        ("kvcore", {"credsStore": "absent"}),
+        ("kvcore", {"credHelpers": {"unrelated.example": "failing"}}),
+    ],
+)
+def test_broken_credential_helper_ends_in_advice(monkeypatch, tmp_path, image, config):
+    for helper, command in (("silent", "true"), ("failing", "false")):
+        (tmp_path / f"docker-credential-{helper}").symlink_to(shutil.which(command))
+    (tmp_path / "config.json").write_text(json.dumps(config))
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setattr("docker.utils.tar", Mock())  # a failed build leaves its archive open
+    monkeypatch.setattr(images, "_has_image", lambda _client, tag: tag == images.BASE)
+    client = docker.DockerClient("tcp://127.0.0.1:1", version="1.41")
+    with pytest.raises(images.ImageError, match="credential helper failed") as raised:
+        images.ensure_image(client, image)
+    assert str(tmp_path / "config.json") in str(raised.value)
