@@ -4,6 +4,7 @@ kvcore plays the laptop, and a nats-server cluster plays production. Two more na
 by a leaf node connection, play two regions.
 """
 
+import asyncio
 import json
 import os
 import re
@@ -12,7 +13,9 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import nats
 import pytest
+from nats.js.errors import BadRequestError
 
 from kvcore.cluster.programs import free_ports
 from tests.support import real_cluster, servers
@@ -116,6 +119,24 @@ def test_migration_placement_backup_and_restore_commands(shell, tmp_path):
             assert shell.run(f"nats -s {url} kv get config colour --raw") == "green"
     finally:
         scratch.kill()
+
+
+@pytest.mark.parametrize("server", ["$LAPTOP", "$PROD"])
+def test_advice_on_buckets_that_another_tool_created(shell, server):
+    async def main():
+        async with await nats.connect(shell.run(f"printf {server}").split(",")) as client:
+            js = client.jetstream(timeout=HANG_S)
+            shell.run(f"nats -s {server} kv add by-cli")
+            with pytest.raises(BadRequestError) as raised:
+                await js.create_key_value(bucket="by-cli")
+            assert f"`create_key_value` fails with error {raised.value.err_code}" in PAGE
+            await js.key_value("by-cli")
+            await js.create_key_value(bucket="by-app")
+            assert "10052" in shell.type(f"nats -s {server} kv edit by-app --history 9").stderr
+            shell.run(f"kvcore kv edit by-app --history 9 --server {server}")
+            await js.create_key_value(bucket="by-app", history=9)
+
+    asyncio.run(main())
 
 
 @pytest.mark.repeat
