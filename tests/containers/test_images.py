@@ -56,8 +56,10 @@ def test_ignores_script_named_nats_server(monkeypatch: pytest.MonkeyPatch, tmp_p
     ],
 )
 def test_broken_credential_helper_ends_in_advice(monkeypatch, tmp_path, image, config):
-    for helper, command in (("silent", "true"), ("failing", "false")):
-        (tmp_path / f"docker-credential-{helper}").symlink_to(shutil.which(command))
+    for name, exit_code in (("silent", 0), ("failing", 1)):
+        helper = tmp_path / f"docker-credential-{name}"
+        helper.write_text(f"#!/bin/sh\nexit {exit_code}\n")
+        helper.chmod(0o755)
     (tmp_path / "config.json").write_text(json.dumps(config))
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
