@@ -17,6 +17,7 @@ from kvcore.server.listener import is_loopback
 from kvcore.server.log import LogWriter
 from kvcore.server.main import Server
 from kvcore.server.monitoring import PATHS, HttpRequestError, Monitoring, parse
+from tests.support.raw_client import RawClient
 from tests.support.servers import running
 from tests.support.wait import HANG_S
 
@@ -96,8 +97,9 @@ def test_warns_about_public_monitoring_address(capfd: pytest.CaptureFixture[str]
 @pytest.mark.slow
 def test_monitoring_endpoints_expose_no_secrets(tmp_path: Path) -> None:
     words = ("hush-pass", "hush-token")
-    text = "authorization { users: [{user: me, password: hush-pass}] }\nhttp: -1"
-    with running("kvcore", config=text) as server:
+    text = "authorization { token: hush-token, users: [{user: me, password: hush-pass}] }\nhttp: -1"
+    login = '{"user":"me","pass":"hush-pass"}'  # gives /connz a client to describe
+    with running("kvcore", config=text) as server, RawClient(server.port, login):
         port = int(server.wait_for("Starting http monitor").rpartition(":")[2])
         for path in PATHS:
             connection = HTTPConnection("127.0.0.1", port, timeout=HANG_S)
@@ -298,5 +300,7 @@ def test_malformed_request_gets_http_response_or_disconnect(run_with_monitoring)
             streams[1].write_eof()
             response = await read_until_eof(streams)
             assert not response or response.startswith(b"HTTP/1.1 ")
+            if b"\r\n\r\n" in data:
+                assert response, "a complete request must be answered"
 
     run_with_monitoring(scenario)
