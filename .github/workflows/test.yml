@@ -49,6 +49,10 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make lab LAB_ARGS=--copy-only && make test EXTENDED=1
+        env: # The stored plots match on Linux with the pinned packages.
+          KVCORE_STRICT_OUTPUTS: >-
+            ${{ runner.os == 'Linux' && matrix.python == '3.11'
+            && !contains(inputs.make-args, 'CONSTRAINTS=') && '1' || '' }}
   windows:
     if: ${{ !github.event.repository.fork }}
     runs-on: windows-latest

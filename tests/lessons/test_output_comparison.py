@@ -13,6 +13,7 @@ from nbformat.v4 import new_code_cell, new_notebook, new_output
 from kvcore.lessons import COURSE
 from kvcore.viz import call_diagram
 from scripts.outputs import clean, find_notebooks
+from tests.support.notebook import run
 
 pytestmark = pytest.mark.slow
 
@@ -22,6 +23,13 @@ from unittest.mock import patch
 
 with patch("threading.Timer.start", lambda timer: timer.function()):
     import matplotlib.font_manager
+"""
+PLOT = """
+import matplotlib.pyplot as plt
+from kvcore.lab import show_plot
+
+plt.plot([1, 2])
+show_plot("A line.")
 """
 
 
@@ -45,6 +53,29 @@ def test_changed_diagram_is_reported_as_svg_source(tmp_path):
     assert b">bo</text>" in report
     assert b">ann</text>" in report
     assert b"base64" not in report
+
+
+@pytest.mark.parametrize(("strict", "failing"), [("", []), ("1", [1, 2, 3, 4])])
+def test_only_strict_mode_compares_plots_and_silent_cells(strict, failing, tmp_path, monkeypatch):
+    monkeypatch.setenv("KVCORE_STRICT_OUTPUTS", strict)
+    (plot,) = clean(run(new_notebook(cells=[new_code_cell(PLOT)]))).cells
+    stored = {"outputs": plot.outputs, "execution_count": 1}
+    changed = PLOT.replace("[1, 2]", "[2, 1]")
+    report = run_nbval(
+        tmp_path,
+        new_code_cell(changed, metadata={"tags": ["real-servers"]}, **stored),
+        new_code_cell(changed, **stored),
+        new_code_cell(PLOT.replace("plot([1, 2])", "figure()"), **stored),
+        new_code_cell("import warnings; warnings.warn('soon', FutureWarning)"),
+        new_code_cell("%missing"),
+        new_code_cell("silent = True"),
+        plot,
+    )
+    assert b"PASSED lesson.ipynb::Cell 6" in report
+    assert [int(cell) for cell in re.findall(rb"FAILED \S+Cell (\d)", report)] == failing
+    for text in (b"make outputs", b"a plot with checksum", b"FutureWarning: soon"):
+        assert (text in report) == bool(failing)
+    assert plot.outputs[0].data["image/png"][:8].encode() not in report
 
 
 @pytest.mark.parametrize(
