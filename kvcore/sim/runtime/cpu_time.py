@@ -5,9 +5,9 @@ or starved process uses none, so a limit also expires after `WALL_TIME_FACTOR` t
 wall-clock time.
 """
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from time import monotonic, process_time  # by name, to bypass the slower `UserClock`
 from typing import NamedTuple, Self
 
 WALL_TIME_FACTOR = 10
@@ -38,12 +38,12 @@ class Moment(NamedTuple):
     @classmethod
     def now(cls) -> Self:
         """Read the current CPU time and wall-clock time."""
-        return cls(time.process_time(), time.monotonic())
+        return cls(process_time(), monotonic())
 
     def refresh_if_older(self, seconds: float) -> "Moment":
         """Return a new reading if this one is at least `seconds` old; reading CPU time is slow."""
-        wall = time.monotonic()
-        return self if wall - self.wall < seconds else Moment(time.process_time(), wall)
+        wall = monotonic()
+        return self if wall - self.wall < seconds else Moment(process_time(), wall)
 
     def later(self, used: float, wall: float) -> "Moment":
         """Return this reading advanced by the given seconds of CPU and wall-clock time."""
