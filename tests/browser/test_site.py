@@ -173,6 +173,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     shown.press("Shift+F")
     shown.get_by_role("button", name="fork and heal the network").click()
     shown.locator("summary:has-text('heal')").wait_for()
+    shown.press("End")  # or the animation uses CPU time for the rest of the test
     view = page.locator(".jp-WindowedPanel-outer")
     assert view.evaluate("view => getComputedStyle(view).overflowAnchor") == "none"
 
