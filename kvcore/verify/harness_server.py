@@ -7,7 +7,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from kvcore.raft.core import Raft
-from kvcore.raft.entry import Entry, EntryKind, HardState, decode_members
+from kvcore.raft.entry import Entry, EntryKind, HardState
 from kvcore.raft.messages import InstallSnapshot, Message
 from kvcore.raft.state import Ready, State
 from kvcore.structs import FrozenStruct
@@ -97,9 +97,8 @@ class HarnessServer:
         self.raft.send_snapshot(peer, index, offset, chunk, is_done=is_done)
 
     def _install_snapshot(self, chunk: InstallSnapshot) -> None:
-        assert self.disk.hard is not None
         self.disk = self.synced = DiskImage(
-            hard=self.disk.hard.with_members(decode_members(chunk.members)),
+            hard=self.disk.hard,
             log=(Entry(chunk.last_index, chunk.last_term, EntryKind.NOOP, b""),),
             machine=msgpack.decode(self.disk.partial_snapshot, type=_Commands),
             applied=chunk.last_index,

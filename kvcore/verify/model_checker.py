@@ -15,7 +15,7 @@ In each state, the search tries every enabled event:
     trim        a server compacts its log up to the last applied entry; a follower that needs
                 those entries then gets a snapshot, in one or more chunks
     change      a leader adds a learner, promotes a learner or removes a voter
-    leave       a removed server deletes its state; it may be added again
+    leave       a removed server deletes its state; if it is added again, it rejoins (ADR 0014)
     heartbeat   a leader sends its heartbeats
 
 The last four are disabled unless `Bounds` allows them. Message loss needs no event, since a lost
@@ -61,6 +61,7 @@ from kvcore.raft.state import (
     bootstrap_state,
     joining_state,
     recover_state,
+    rejoining_state,
 )
 from kvcore.structs import FrozenStruct
 from kvcore.verify.invariants import (
@@ -450,7 +451,7 @@ class ModelChecker:
     def _compute_step(self, node: ModelServer, event: ModelEvent) -> tuple[int, InternedIds]:
         name = self.names[event.server]
         if event.kind == "leave":
-            return self._intern_server(self._start_server(event.server, joining_state(name))), ()
+            return self._intern_server(self._start_server(event.server, rejoining_state(name))), ()
         if event.kind == "restart":
             node = node.restarted(in_memory=self._driver.in_memory)
         raft = self._raft(node.state, name)

@@ -32,7 +32,6 @@ from kvcore.raft.state import (
     Role,
     State,
     bootstrap_state,
-    joining_state,
     recover_state,
     rejoining_state,
 )
@@ -140,6 +139,8 @@ class RaftHarness:
         self.blocked_links: set[tuple[str, str]] = set()
         self._wiped_logs: list[tuple[str, tuple[Entry, ...]]] = []
         self._start_ids, self._read_ids = count(1), count(1)
+        self._highest_commit = 0  # of any server, including those that have since crashed
+        self._read_starts: dict[int, tuple[int, int]] = {}  # term and highest commit, by read ID
         self._initial_members = Members(tuple(self.names))
         echo(f"a new group starts: {', '.join(self.names)}")
         if peers:
@@ -197,8 +198,8 @@ class RaftHarness:
         This detects a premature commit at once, without waiting for a leader that lacks the entry.
         It assumes fixed membership and logs that only `wipe` erases.
         """
-        if not (commit := self[name].commit):
-            return
+        if (commit := self[name].commit) <= 1:
+            return  # Every server starts with entry 1, even if it crashes before the fsync.
         entry = self.state(name).log.slice(commit - 1, commit)
         logs = [(owner, server.synced.log) for owner, server in self.servers.items()]
         count = len(
@@ -209,6 +210,22 @@ class RaftHarness:
                 f"{name} commits entry {commit}, stored on {count} of {len(self.names)} servers"
             )
             raise InvariantViolated("Commit Quorum", evidence)
+
+    def check_reads(self, name: str) -> None:
+        """Raise `InvariantViolated` if a server has served a stale `read`.
+
+        A read is stale if it misses an entry that any server had committed before the read began.
+        """
+        for read_id, index in self.servers[name].reads:
+            term, commit = self._read_starts.get(read_id, (0, 0))
+            # A custom class's read waits for its own entry, and is dropped if the term ends first.
+            is_served = index <= self[name].commit and term == self[name].term
+            if is_served and index < commit:
+                evidence = (
+                    f"{name} serves a read at entry {index}, "
+                    f"but entry {commit} was committed before the read began"
+                )
+                raise InvariantViolated("Linearizability", evidence)
 
     def record(self, event: str) -> None:
         """Add a line to `trace`."""
@@ -243,6 +260,7 @@ class RaftHarness:
         """Start a linearizable read and return its ID for `served`. Raises `NotLeader`."""
         read_id = next(self._read_ids)
         self[name].read(read_id)
+        self._read_starts[read_id] = self[name].term, self._highest_commit
         self.record(f"a client reads from {name}, leader of term {self[name].term}")
         self.flush(name)
         return read_id
@@ -436,9 +454,13 @@ class RaftHarness:
     # Servers and disks
 
     def add(self, name: str) -> None:
-        """Start an empty server that waits for a membership change to include it."""
-        self.names.append(name)
-        self._start(joining_state(name), DiskImage())
+        """Start an empty server that waits for a membership change to include it.
+
+        Like a real server, it can't know that it wasn't a member before, so it rejoins (ADR 0014).
+        """
+        if name not in self.names:
+            self.names.append(name)
+        self._start_empty(name)
 
     def crash(self, name: str) -> None:
         """Stop a server and discard its unsynced writes. Messages it has sent may still arrive."""
@@ -465,8 +487,7 @@ class RaftHarness:
         """Restart a server with an empty disk. It forgets its log, its term and its vote."""
         self.record(f"{name} restarts with an empty disk")
         self._wiped_logs.append((name, self.servers[name].synced.log))
-        state = rejoining_state(name)
-        self._start(state, DiskImage(state.hard))
+        self._start_empty(name)
 
     def sync(self, name: str, batches: int | None = None) -> None:
         """Make a server's oldest `batches` of writes durable (default: all)."""
@@ -495,6 +516,10 @@ class RaftHarness:
         if self._invariants:
             self._invariants.observe({n: s.raft.state for n, s in self.servers.items() if s.is_up})
         return has_output
+
+    def _start_empty(self, name: str) -> None:
+        state = rejoining_state(name)
+        self._start(state, DiskImage(state.hard))
 
     def _start(self, state: State, disk: DiskImage) -> None:
         name = state.server
@@ -556,6 +581,7 @@ class RaftHarness:
         if ready.wipe:
             self.record(f"  {name} discards its log and state machine, and waits for a leader's")
         for entry in ready.committed:
+            self._highest_commit = max(self._highest_commit, entry.index)
             if ready.role is Role.LEADER and entry.kind is EntryKind.COMMAND:
                 self.committed.setdefault(entry.index, (entry, name))
                 command = entry.data.decode()

@@ -6,10 +6,10 @@
 
 Each step delivers a message, proposes a command, fires a timer or restarts a server. Messages are
 reordered, duplicated and lost, whereas the simulator's links preserve order, like TCP. A walk
-can also wipe disks, which it does while two servers compete to lead.
+can also read, delay fsyncs and wipe disks. It wipes them while two servers compete to lead.
 
-After every step, Raft's five safety properties must hold (`invariants.py`), and every committed
-entry must be durable on a majority. A walk does not check liveness.
+After every step, Raft's five safety properties must hold (`invariants.py`), every committed entry
+must be durable on a majority, and no read may be stale. A walk does not check liveness.
 """
 
 from collections import Counter
@@ -28,6 +28,7 @@ _PHASE_STEPS = 25  # Each phase delays one server's messages, so that the logs d
 _RECENT_MESSAGES, _RECENT_RATE = 4, 0.8  # With uniform choices, few elections would finish.
 _LOSS_RATE = _DUPLICATION_RATE = 0.1
 _WEIGHTS = {"deliver": 75, "put": 10, "heartbeat": 8, "election": 5, "restart": 2}
+_READ_WEIGHT, _SYNC_WEIGHT = 10, 60
 _WIPE_RATE = 0.05  # per step in which a leader has a rival
 
 
@@ -65,7 +66,7 @@ class _MessageId(NamedTuple):
 
 class _WalkStep(NamedTuple):
     number: int
-    action: Literal["deliver", "put", "time_out", "restart", "wipe"]
+    action: Literal["deliver", "put", "read", "sync", "time_out", "restart", "wipe"]
     server: str
     message: _MessageId | None = None
     duplicate: bool = False
@@ -77,19 +78,28 @@ def random_walk(
     *,
     steps: int = 400,
     elections: bool = True,
+    reads: bool = False,
     wipes: bool = False,
 ) -> WalkFailure | None:
     """Take random steps, and return a shrunk counterexample, or None if the group stays safe.
 
     Args:
-        make_group: Returns an identical new harness on each call.
+        make_group: Returns an identical new harness on each call. If it has `auto_sync=False`, each
+            fsync is a step of its own, so a restart can lose writes.
         seed: Determines the steps.
         steps: The maximum length of the walk.
         elections: If false, only a leader's timer fires. Use this for a fixed leader.
+        reads: If true, leaders also receive linearizable reads.
         wipes: If true, servers can lose their disks. Only kvcore's Raft recovers from that.
     """
     walk, rng = _Walk(make_group()), Random(f"{seed}/walk")
-    chosen = _choose_steps(walk, rng, steps, elections)
+    weights = dict(_WEIGHTS)
+    if reads:
+        weights["read"] = _READ_WEIGHT
+    if not walk.group.auto_sync:
+        weights["sync"] = _SYNC_WEIGHT
+    kinds = rng.choices([*weights], [*weights.values()], k=steps)
+    chosen = _choose_steps(walk, rng, kinds, elections)
     failure = walk.run(_add_wipes(walk.group, rng, chosen) if wipes else chosen)
     return None if failure is None else _shrink(make_group, walk.taken, failure)
 
@@ -111,8 +121,9 @@ class _Walk:
             self.taken.append(step)
             try:
                 self._apply(step)
-                self._call("check_commit_quorum", step.server)
-                self._script.pop()  # The script needs only a check that fails.
+                for check in ("check_commit_quorum", "check_reads"):
+                    self._call(check, step.server)
+                    self._script.pop()  # The script needs only a check that fails.
             except (InvariantViolated, CustomCodeError) as error:
                 return WalkFailure(error, tuple(self._script), self.group, tuple(self.taken))
             self._label_new_messages(step.number)
@@ -124,6 +135,12 @@ class _Walk:
         elif step.action == "put":
             self._puts += 1
             self._call("put", step.server, f"x={self._puts}")
+        elif step.action == "read":
+            if self.group.is_leader(step.server):  # Shrinking may have removed its election.
+                self._call("read", step.server)
+        elif step.action == "sync":
+            self._call("sync", step.server, batches=1)
+            self._call("flush", step.server)
         else:
             self._call(step.action, step.server)
 
@@ -149,15 +166,23 @@ class _Walk:
             self.deliverable.append(self._in_flight[-1])
 
 
-def _choose_steps(walk: _Walk, rng: Random, count: int, elections: bool) -> Iterator[_WalkStep]:
+def _choose_steps(
+    walk: _Walk, rng: Random, kinds: list[str], elections: bool
+) -> Iterator[_WalkStep]:
     names, delayed = walk.group.names, ""
-    for number, kind in enumerate(rng.choices([*_WEIGHTS], [*_WEIGHTS.values()], k=count), 1):
+    for number, kind in enumerate(kinds, 1):
         if number % _PHASE_STEPS == 0:
             delayed = rng.choice(["", *names])
         if kind == "deliver":
             yield from _choose_delivery(walk, rng, number, delayed)
         elif kind == "restart":
             yield _WalkStep(number, "restart", rng.choice(names))
+        elif kind == "sync":
+            if unsynced := [name for name in names if walk.group.servers[name].unsynced]:
+                yield _WalkStep(number, "sync", rng.choice(unsynced))
+        elif kind == "read":
+            if leaders := walk.group.leaders:
+                yield _WalkStep(number, "read", rng.choice(leaders))
         elif kind != "election" and (leaders := walk.group.leaders):
             yield _WalkStep(number, "put" if kind == "put" else "time_out", rng.choice(leaders))
         elif elections and kind != "put":

@@ -21,7 +21,9 @@ def test_only_a_server_with_the_committed_entry_is_elected(consensus):
         group.elect("c", "b")
     assert group.put("c", "y=2") == 0
     group.elect("b", "c")
+    read = group.read("b")
     group.replicate("b")
+    assert group.served[read] > index
     assert group.commands("c") == ["x=1"]
 
 

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from kvcore.raft.kvcore_raft import KvcoreRaft
+from kvcore.raft.member import Member
 from kvcore.raft.rules import Rules
 from kvcore.raft.state import joining_state
 from kvcore.verify import raft_harness
@@ -16,11 +17,12 @@ from kvcourse.small_raft import SmallRaft
 from tests.lessons.wrong_answers import exercise_b5a
 
 
-def find_failure(count, names="abc", *, first=0, wipes=False, **options):
+def find_failure(count, names="abc", *, first=0, reads=False, wipes=False, **options):
     """Return the first failure in `count` walks and a new harness to replay it on, or None."""
+    steps = 400 if options.get("auto_sync", True) else 800  # about half of the work is fsyncs
     for seed in range(first, first + count):
         make_group = partial(RaftHarness, names, seed=seed, **options)
-        if failure := random_walk(make_group, seed, wipes=wipes):
+        if failure := random_walk(make_group, seed, steps=steps, reads=reads, wipes=wipes):
             return failure, make_group()
     return None
 
@@ -32,8 +34,9 @@ def find_failure(count, names="abc", *, first=0, wipes=False, **options):
     [{}, {"batching": False}, {"consensus": KvcoreRaft}, {"consensus": SmallRaft}],
     ids=["kvcore", "unbatched", "adapter", "small"],
 )
-def test_correct_raft_is_safe(options, names, count):
-    found = find_failure(count, names, **options)
+@pytest.mark.parametrize("auto_sync", [True, False], ids=["prompt fsyncs", "late fsyncs"])
+def test_correct_raft_is_safe(options, names, count, auto_sync):
+    found = find_failure(count, names, reads=True, auto_sync=auto_sync, **options)
     assert found is None, str(found[0])
 
 
@@ -42,8 +45,9 @@ def test_correct_raft_is_safe(options, names, count):
     [pytest.param(100, marks=pytest.mark.slow), pytest.param(10_000, marks=pytest.mark.soak)],
 )
 @pytest.mark.parametrize("names", ["abc", "abcde"])
-def test_raft_is_safe_when_disks_are_wiped(names, count):
-    found = find_failure(count, names, wipes=True)
+@pytest.mark.parametrize("auto_sync", [True, False], ids=["prompt fsyncs", "late fsyncs"])
+def test_raft_is_safe_when_disks_are_wiped(names, count, auto_sync):
+    found = find_failure(count, names, reads=True, wipes=True, auto_sync=auto_sync)
     assert found is None, str(found[0])
 
 
@@ -75,6 +79,25 @@ def test_finds_lost_write_if_any_leader_can_declare_a_wiped_server_recovered(mon
 def test_finds_bug_and_shrinks_it_to_a_script_that_replays(consensus):
     failure, group = find_failure(60, consensus=consensus)
     assert len(failure.script) <= 40
+    assert_replays(failure, group)
+
+
+@pytest.mark.parametrize(
+    ("target", "bug", "violated"),
+    [
+        ("kvcore.raft.member.Member.send_after_sync", Member.send, "Commit Quorum"),
+        ("kvcore.raft.reads.is_term_committed", lambda _member: True, "Linearizability"),
+    ],
+    ids=["early ack", "early read"],
+)
+def test_finds_bug_that_needs_a_late_fsync_or_a_read(monkeypatch, target, bug, violated):
+    monkeypatch.setattr(target, bug)
+    failure, group = find_failure(20, reads=True, auto_sync=False)
+    assert failure.error.name == violated
+    assert_replays(failure, group)
+
+
+def assert_replays(failure, group):
     with pytest.raises(type(failure.error)) as raised:
         exec(str(failure), {"group": group})
     assert str(raised.value) == str(failure.error)
