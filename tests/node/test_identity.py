@@ -5,6 +5,7 @@ import pytest
 from kvcore.node.config import ClusterConfig
 from kvcore.node.consensus.identity import StoreIdentity, read_identity
 from kvcore.node.io import DiskSpaceReport
+from kvcore.raft.entry import HardState, Members, encode_hard_state
 from kvcore.storage import keys
 from kvcore.storage.base import Batch, StorageError
 from tests.support.cluster_harness import ClusterHarness
@@ -26,11 +27,43 @@ def test_stores_record_the_cluster_and_reject_other_members():
         StorageError, match=f"member a of cluster {cluster_id}, but this server is d"
     ):
         servers.start("d")
+    assert servers.start("d", cluster=None).meta.group.raft.state.server == "a"
+
+
+def test_bootstrap_announces_neither_vote_nor_cluster_before_its_fsync():
+    servers = ClusterHarness(3, linked=False)
+    written = []
+
+    def check_hello(name, effects):
+        node = servers.nodes[name]
+        batch = dict(effects.batches.get("file", Batch()).writes)
+        if keys.hard_state(keys.META_GID) in batch and node.meta.group.term <= 1:
+            written.append(name)
+            assert not node.routes.me.cluster_id
+            assert not node.routes.me.coordinator or keys.IDENTITY in batch
+
+    servers.on_iteration = check_hello
+    for name in servers.names:
+        servers.join(name)
+    servers.until(servers.meta_leader)
+    assert sorted(written) == list("aabbcc")
+
+
+def test_recovering_server_does_not_lead_although_its_log_named_no_other_member():
+    servers = ClusterHarness(3)
+    servers.stop("a")
+    hard = HardState(2, "", Members(("a",)), is_recovering=True)  # the cluster grew from a alone
+    record = keys.hard_state(keys.META_GID), encode_hard_state(hard)
+    servers.stores["a"]["file"].write(Batch([record]))
+    meta = servers.start("a").meta
+    servers.wait(1)
+    assert (meta.group.is_leader, meta.is_current) == (False, False)
 
 
 def test_server_that_never_found_a_cluster_can_run_standalone():
     servers = ClusterHarness(3, linked=False)
     assert "waits for 2 more servers" in explain(servers, "a")
+    assert not servers.nodes["a"].meta.group.is_leader
     servers.stop("a")
     servers.start("a", cluster=None)
     assert explain(servers, "a") == ""

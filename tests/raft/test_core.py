@@ -5,8 +5,9 @@ from msgspec.structs import replace
 
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry, EntryKind, HardState, Members
+from kvcore.raft.messages import AppendEntries, RequestVote
 from kvcore.raft.progress import Progress, SnapshotProgress
-from kvcore.raft.state import TRANSITIONS, NotLeader, Role, State, recover_state
+from kvcore.raft.state import TRANSITIONS, NotLeader, Role, State, joining_state, recover_state
 
 
 def started(term=0, log=(), applied=0):
@@ -36,6 +37,21 @@ def test_server_leads_only_after_term_and_vote_are_durable__s5_2():
     raft.on_persisted(ready.number)
     assert raft.role is Role.LEADER
     assert raft.propose(b"now") == 1
+
+
+def test_server_without_a_log_does_not_vote():
+    raft = Raft(joining_state("a"))
+    raft.step(RequestVote("b", 2, 1, 1), 0)
+    assert raft.state.hard.voted_for == ""
+
+
+@pytest.mark.parametrize(("previous", "commit"), [(3, 2), (2, 3)])
+def test_restarted_follower_is_current_at_the_highest_index_that_its_leader_names(previous, commit):
+    raft = Raft(recover_state("a", HardState(1, "", Members(("a", "b"))), entries(1, 3), 1))
+    raft.campaign(0)
+    assert not raft.is_current(3)
+    raft.step(AppendEntries("b", 1, previous, 1, (), commit), 0)
+    assert (raft.is_current(2), raft.is_current(3)) == (False, True)
 
 
 def test_persisting_unissued_term_fails_assertion():

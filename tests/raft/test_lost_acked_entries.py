@@ -7,9 +7,12 @@ must detect this from the first message that shows it, and reset its state.
 
 import pytest
 
-from kvcore.raft.messages import AppendReply, InstallSnapshot
+from kvcore.raft.entry import Entry, EntryKind, Members, encode_members
+from kvcore.raft.messages import AppendEntries, AppendReply, InstallSnapshot
 from kvcore.raft.state import Role
 from tests.support.wire_harness import WireHarness, lose_log_tail
+
+MEMBERS = encode_members(Members(("a", "b", "c")))
 
 
 def make_diverged_group(base, cut, applied=100):
@@ -43,6 +46,21 @@ def test_server_resets_when_divergence_point_is_compacted(base):
     group.run(0.1)
     assert_converged(group)
     assert group["b"].last_index == 61, "nothing had to be written for it"
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        AppendEntries("b", 3, 60, 2, (Entry(61, 3, EntryKind.NOOP, b""),)),
+        InstallSnapshot("b", 3, 61, 3, MEMBERS, 0, b"x", is_done=False),
+    ],
+    ids=["entry", "snapshot"],
+)
+def test_first_message_reveals_divergence_below_log_base(message):
+    group = make_diverged_group(90, cut=60)
+    group.restart("a")
+    group.inject("a", message)
+    assert group.applied("a") == []
 
 
 @pytest.mark.parametrize("off", [-2, -1, 0, 1])

@@ -41,7 +41,7 @@ def test_group_with_idle_heartbeats_converges_after_random_faults(memory):
 @pytest.mark.slow
 def test_in_memory_group_survives_one_crash_at_a_time():
     crashes = 0
-    for seed in range(6):
+    for seed in range(8):
         run = raft_fault_run(seed, 3000, memory=True)
         crashes += run.counts["crash"]
     assert crashes > 10
@@ -51,11 +51,11 @@ def test_in_memory_group_survives_one_crash_at_a_time():
 def test_membership_changes_survive_random_faults():
     changes = 0
     for seed in range(6):
-        run = RaftFaultRun(seed, "abc", crashes=False)
+        run = RaftFaultRun(seed, "abc")
         group = run.group
         for name in "de":
             group.add(name)
-        for _ in range(1500):
+        for _ in range(2500):
             run.step()
             if run.random.random() < 0.05 and group.leaders:
                 changes += change_random_member(run, run.random.choice(group.leaders))
@@ -86,12 +86,7 @@ def change_random_member(run, leader):
 
 def heal_and_check_convergence(run):
     group = run.group
-    group.heal()
-    for name in group.names:
-        group.sync(name)
-        group.flush(name)
-    group.auto_sync = True
-    group.run(5)
+    run.clear_faults()
     (leader,) = (
         n for n in group.leaders if group[n].commit == max(group[x].commit for x in group.names)
     )

@@ -52,6 +52,7 @@ def test_deposed_leader_cannot_commit_or_read_with_a_wiped_server(loses_log_firs
     group.put("a", "lost")
     replicate_to(group, "c")
     assert group.commands("c") == ["lost"]
+    group.put("a", "also lost")  # its own fsync makes the leader count the acks again
     assert (group["a"].commit, group.served) == (commit, {})
     group.partition("ac", "b")
     group.run(1)

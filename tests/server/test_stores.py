@@ -157,13 +157,16 @@ def test_rejects_unknown_engine():
         read({"engine": "sqlite"}, "kvcore", {})
 
 
-def test_stream_state_is_stored_only_in_its_engine():
+@pytest.mark.parametrize(
+    ("engines", "metadata"), [(("file", "rocksdb"), ROCKS), (("rocksdb", "file"), {})]
+)
+def test_stream_state_is_stored_only_in_its_engine(engines, metadata):
     """A RocksDB stream keeps its term, vote, log and messages out of the file engine."""
     stores = {"file": MemoryStorage(), "memory": MemoryStorage(), "rocksdb": MemoryStorage()}
-    server = NodeHarness(stores=stores, engines=("file", "rocksdb"))
+    server = NodeHarness(stores=stores, engines=engines)
     server.client()
     server.sync()
-    document = json.dumps(config(metadata=ROCKS)).encode()
+    document = json.dumps(config(metadata=metadata)).encode()
     server.publish("$JS.API.STREAM.CREATE.S", document, "_I.a")
     server.sync()
     server.publish("S.1", b"x", "_I.b")
@@ -172,7 +175,9 @@ def test_stream_state_is_stored_only_in_its_engine():
     assert kinds == {b"H", b"E", b"S", b"M"}
     gids = {key[1:9] for key, _ in stores["file"].scan(b"A", b"Z")}
     assert gids == {(1).to_bytes(8, "big")}
-    again = NodeHarness(stores=stores, engines=("rocksdb", "file"))
+    with pytest.raises(StorageError, match="the list of streams is missing"):
+        NodeHarness(stores=stores | {"file": MemoryStorage()}, engines=engines)
+    again = NodeHarness(stores=stores, engines=engines[::-1])  # with the other default
     again.client()
     again.sync()
     assert again.node.streams["S"].last_seq == 1

@@ -11,14 +11,11 @@ KINDS += ["duel", "duel", "reboot"]
 
 
 class RaftFaultRun:
-    """Random events; the paper's five safety properties are checked after each."""
+    """Random events; the paper's five safety properties and all reads are checked after each."""
 
-    def __init__(
-        self, seed, names="abc", *, crashes=True, memory=False, harness=WireHarness, **options
-    ):
+    def __init__(self, seed, names="abc", *, memory=False, harness=WireHarness, **options):
         self.random = Random(seed)
         self.group = harness(names, seed=seed, auto_sync=False, **options)
-        self.crashes = crashes
         self.memory = memory
         self.counts = Counter()
         self.sent = 0
@@ -45,6 +42,8 @@ class RaftFaultRun:
             if group.servers[name].is_up:
                 group.sync(name, 1)
                 group.flush(name)
+        elif choice < 0.76 and group.leaders:
+            group.read(random.choice(group.leaders))
         elif choice < 0.90:
             group.tick(random.choice((0.001, 0.005, 0.02)))
         elif choice < 0.985:
@@ -67,7 +66,7 @@ class RaftFaultRun:
         down = [name for name, server in group.servers.items() if not server.is_up]
         kind = random.choice(KINDS)
         name = random.choice(group.names)
-        if kind == "crash" and self.crashes and group.servers[name].is_up:
+        if kind == "crash" and group.servers[name].is_up:
             # An in-memory group cannot survive losing a majority, so crash one server at a time.
             if self.memory and (down or any(s.raft.is_recovering for s in group.servers.values())):
                 return
@@ -93,15 +92,15 @@ class RaftFaultRun:
             for rival in random.sample(group.names, 2):
                 if group.servers[rival].is_up:
                     group.start_election(rival)
-        elif kind == "reboot" and self.crashes and group.servers[name].is_up and not self.memory:
+        elif kind == "reboot" and group.servers[name].is_up and not self.memory:
             group.crash(name)
             group.restart(name)
         else:
             return
         self.counts[kind] += 1
 
-    def recover(self):
-        """Clear all faults, and check that the group elects a leader and its logs converge."""
+    def clear_faults(self):
+        """Heal the network, restart the crashed servers and give the group time to settle."""
         group = self.group
         group.heal()
         for name, server in group.servers.items():
@@ -112,6 +111,11 @@ class RaftFaultRun:
             group.sync(name)
             group.flush(name)
         group.run(5)
+
+    def recover(self):
+        """Clear all faults, and check that the group elects a leader and its logs converge."""
+        group = self.group
+        self.clear_faults()
         leaders = group.leaders
         assert len(leaders) == 1, {n: s.raft.state for n, s in group.servers.items()}
         applied = {server.disk.applied for server in group.servers.values()}

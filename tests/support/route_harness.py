@@ -30,6 +30,7 @@ from kvcore.node.io import (
     TimerFired,
 )
 from kvcore.node.node import Node
+from kvcore.storage import keys
 from kvcore.storage.base import Storage
 from kvcore.storage.memory import MemoryStorage
 from kvcore.trace import Trace
@@ -37,6 +38,12 @@ from kvcore.trace import Trace
 START = 1_767_225_600 * SECOND_NS
 HELLO = b'CONNECT {"verbose":false,"headers":true,"no_responders":true,"protocol":1}\r\nPING\r\n'
 MICROSECOND = 1000
+
+
+def needs_fsync(key: bytes) -> bool:
+    """Return whether a key holds a term and vote, or an entry of the meta group."""
+    spans = keys.hard_states(), keys.entries(keys.META_GID)
+    return any(start <= key < end for start, end in spans)
 
 
 class RouteHarness:
@@ -181,6 +188,8 @@ class RouteHarness:
         effects = node.effects()
         for engine, batch in effects.batches.items():
             self.stores[name][engine].write(batch)
+            if node.groups and any(value and needs_fsync(key) for key, value in batch.writes):
+                assert effects.must_sync, "with `--sync never`, a crash could take back a promise"
         for conn, data in effects.writes.items():
             self.out[conn] = self.out.get(conn, b"") + data
         if effects.sync is not None:
