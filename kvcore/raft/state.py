@@ -208,6 +208,8 @@ def recover_state(
         # A sole voter is its own majority, so its whole log is committed. It becomes leader as soon
         # as its vote is durable.
         hard = hard.with_vote(hard.term + 1, server)
+        if members_index:  # A committed configuration must survive compaction.
+            hard = hard.with_members(members)
         return replace(state, hard=hard, role=Role.CANDIDATE, commit=last, is_hard_written=False)
     if has_lost_log and not hard.is_recovering:
         return replace(state, hard=hard.recovering(is_recovering=True), is_hard_written=False)
