@@ -218,9 +218,9 @@ class RaftHarness:
         """
         for read_id, index in self.servers[name].reads:
             term, commit = self._read_starts.get(read_id, (0, 0))
-            # A custom class's read waits for its own entry, and is dropped if the term ends first.
-            is_served = index <= self[name].commit and term == self[name].term
-            if is_served and index < commit:
+            if self._classes.get(name) and (index > self[name].commit or term != self[name].term):
+                continue  # A custom class's read is served only if its entry commits in that term.
+            if index < commit:
                 evidence = (
                     f"{name} serves a read at entry {index}, "
                     f"but entry {commit} was committed before the read began"
@@ -456,7 +456,8 @@ class RaftHarness:
     def add(self, name: str) -> None:
         """Start an empty server that waits for a membership change to include it.
 
-        Like a real server, it can't know that it wasn't a member before, so it rejoins (ADR 0014).
+        It replaces any earlier server of that name. Like a real server, it can't know whether it
+        was a member before, so it rejoins (ADR 0014).
         """
         if name not in self.names:
             self.names.append(name)

@@ -46,7 +46,7 @@ def test_bootstrap_announces_neither_vote_nor_cluster_before_its_fsync():
     for name in servers.names:
         servers.join(name)
     servers.until(servers.meta_leader)
-    assert sorted(written) == list("aabbcc")
+    assert sorted(written) == list("aabbcc")  # each server's vote, then its first entry
 
 
 def test_recovering_server_does_not_lead_although_its_log_named_no_other_member():

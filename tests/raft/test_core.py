@@ -39,10 +39,12 @@ def test_server_leads_only_after_term_and_vote_are_durable__s5_2():
     assert raft.propose(b"now") == 1
 
 
-def test_server_without_a_log_does_not_vote():
+def test_server_without_a_log_votes_only_for_the_leader_that_sends_it_one():
     raft = Raft(joining_state("a"))
     raft.step(RequestVote("b", 2, 1, 1), 0)
-    assert raft.state.hard.voted_for == ""
+    assert raft.ready().hard.voted_for == ""
+    raft.step(AppendEntries("c", 2, 0, 0, entries(1, 1)), 0)
+    assert raft.ready().hard.voted_for == "c"  # in case it has forgotten a vote in this term
 
 
 @pytest.mark.parametrize(("previous", "commit"), [(3, 2), (2, 3)])

@@ -69,7 +69,7 @@ def change_random_member(run, leader):
     name = run.random.choice("abcde")
     voters, learners = members.voters, members.learners
     if name in voters:
-        if len(voters) <= 2:
+        if name == leader and len(voters) <= 2:  # a real leader first hands over
             return 0
         wanted = Members(tuple(n for n in voters if n != name), learners)
     elif name in learners:

@@ -137,7 +137,8 @@ def test_readded_server_does_not_vote_twice_in_term():
 
 def test_scripted_events_are_described():
     checker = ModelChecker(3, PAPER, Bounds(), CHUNKED, spares=1)
-    _, events, _ = checker.play((*REMOVED, "leave c", "trim a", "heartbeat a", "restart b"))
+    end, events, _ = checker.play((*REMOVED, "leave c", "trim a", "heartbeat a", "restart b"))
+    assert checker.states(end.nodes)[2].hard.is_rejoining  # c, like a real server (ADR 0014)
     assert events[-6:] == (
         "a changes the voters to a b d",
         (

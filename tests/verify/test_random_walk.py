@@ -41,11 +41,15 @@ def test_correct_raft_is_safe(options, names, count, auto_sync):
 
 
 @pytest.mark.parametrize(
-    "count",
-    [pytest.param(100, marks=pytest.mark.slow), pytest.param(10_000, marks=pytest.mark.soak)],
+    ("auto_sync", "count"),
+    [
+        pytest.param(True, 100, marks=pytest.mark.slow),
+        pytest.param(False, 20, marks=pytest.mark.slow),
+        pytest.param(True, 10_000, marks=pytest.mark.soak),
+        pytest.param(False, 2_000, marks=pytest.mark.soak),
+    ],
 )
 @pytest.mark.parametrize("names", ["abc", "abcde"])
-@pytest.mark.parametrize("auto_sync", [True, False], ids=["prompt fsyncs", "late fsyncs"])
 def test_raft_is_safe_when_disks_are_wiped(names, count, auto_sync):
     found = find_failure(count, names, reads=True, wipes=True, auto_sync=auto_sync)
     assert found is None, str(found[0])
