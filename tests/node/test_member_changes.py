@@ -40,7 +40,7 @@ def test_new_member_starts_as_learner():
 
 
 def test_learner_waits_until_it_has_caught_up():
-    members = Members(("a",), ("b",))
+    members = Members(("a", "c"), ("b",))  # c stays until b has replaced it
     assert next_step(members, ("a", "b"), "a", never, can_lead=never) is None
 
 
