@@ -2,18 +2,20 @@
 
 import math
 import xml.etree.ElementTree as ET
+from functools import cache
 from itertools import pairwise
 
 from kvcore.viz.text_width import width
 
 
+@cache  # many positions of a control give the same picture
 def find_collisions(svg: str) -> list[str]:
     """Describe each collision. A lone symbol, such as ×, is a marker and may lie on a line."""
     root = ET.fromstring(svg)
     page = (0, 0, *_read(root, "width", "height"))
     elements = [(element.tag.rpartition("}")[2], element) for element in root.iter()]
     assert not any(element.get("transform") for _, element in elements), "not supported"
-    labels, points, found = [], [], []
+    labels, points, found = [], set(), []
     for tag, element in elements:
         if tag == "text" and (text := (element.text or "").strip()):
             box = _measure_text(element)
@@ -23,14 +25,15 @@ def find_collisions(svg: str) -> list[str]:
         elif tag == "rect" and "-edge" not in element.get("class"):
             x, y, w, h = _read(element, "x", "y", "width", "height")
             box = (x, y, x + w, y + h)
-            points = [point for point in points if not _contains(box, *point)]
+            points -= _find_inside(box, points)
             found += [f"a box covers {text!r}" for text, at in labels if _overlap(box, at)]
         else:
-            points += _sample_outline(tag, element)
+            points.update(_sample_outline(tag, element))
     for text, box in labels:
-        if any(_contains(box, *point) for point in points):
+        if _find_inside(box, points):
             found.append(f"a line crosses {text!r}")
-        if not (_contains(page, *box[:2]) and _contains(page, *box[2:])):
+        corners = {box[:2], box[2:]}
+        if _find_inside(page, corners) != corners:
             found.append(f"{text!r} is cut off")
     return found
 
@@ -62,8 +65,9 @@ def _sample_outline(tag, element):
             yield x1 + (x2 - x1) * step / steps, y1 + (y2 - y1) * step / steps
 
 
-def _contains(box, x, y):
-    return box[0] <= x <= box[2] and box[1] <= y <= box[3]
+def _find_inside(box, points):
+    left, top, right, bottom = box
+    return {(x, y) for x, y in points if top <= y <= bottom and left <= x <= right}
 
 
 def _overlap(a, b):
