@@ -22,7 +22,7 @@ from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
     names=("replica_health",),
     seeds=1,
     hints=(
-        "Print one reply. Which part is configuration, and which is current state?",
+        "In your function, print the reply. Which part is configuration, and which is current state?",
         "`config` has `num_replicas` and `discard`. `cluster` has `leader` and `replicas`, a list of followers with `current` and, if down, `offline`. A standalone server has one replica and no `replicas` list.",
         "info = json.loads(reply); peers = info.get('cluster', {}).get('replicas', []); up = sum(p['current'] and not p.get('offline', False) for p in peers); then num_replicas and discard from info['config'], and 1 + up.",
     ),
