@@ -11,7 +11,14 @@ from collections.abc import Sequence
 
 from kvcore.viz.figure import Picture, Table
 from kvcore.viz.servercard import get_role_color
-from kvcore.viz.serverlogs import Links, LogEntry, ServerLog, describe_server
+from kvcore.viz.serverlogs import (
+    Links,
+    LogEntry,
+    ServerLog,
+    describe_network,
+    describe_server,
+    draw_paragraph,
+)
 from kvcore.viz.svg import WIDTH, Canvas
 from kvcore.viz.text_width import shortened
 
@@ -24,7 +31,7 @@ _HEADINGS = (
     (_PROCESS_X, "servers"),
     (_DISK_X, "their disks, each with its log"),
 )
-INTERNAL_ENTRIES = ("", "members", "no-op")  # Raft's internal entries
+INTERNAL_ENTRIES = ("", "members", "no-op", "update config")  # these write no key
 
 
 def cluster_overview(
@@ -43,21 +50,23 @@ def cluster_overview(
         canvas.text(_LEFT + _CLIENT_WIDTH / 2, base, text, style, text_anchor="middle")
     _draw_links(canvas, logs, blocked)
     newest = max(logs, key=lambda log: log.commit, default=ServerLog(""))
-    committed = [entry for entry in newest.entries if entry.index <= newest.commit]
+    committed = {entry for entry in _list_writes(newest) if entry.index <= newest.commit}
     for row, log in enumerate(logs):
         y = _TOP + row * _PITCH
         _draw_process(canvas, y, log, describe_server(log, logs))
-        _draw_disk(canvas, y, log, [entry for entry in committed if entry.index > log.last_index])
+        _draw_disk(canvas, y, log, committed)
         if log.name == client_at:
             canvas.rect(_LINK_X - 3, y + 13, 6, 10, "ground")  # a crossing, not a junction
             leaders = [each.name for each in logs if each.role == "leader" and not each.down]
             can_reach = any((log.name, leader) not in blocked for leader in leaders)
             if describe_server(log, logs) == "follower" and can_reach:
-                note = "forwards requests to the leader"
+                note = "forwards writes to the leader"
                 canvas.text(_PROCESS_X, y + _ROW_HEIGHT + 12, note, "small client")
             canvas.arrow((_LEFT + _CLIENT_WIDTH + 2, y + 18), (_PROCESS_X - 3, y + 18), "client")
             canvas.text(_LINK_X + 6, y + 11, "requests", "small client")
-    description = _build_alt_text(logs, client_at)
+    cuts, partition = describe_network([log.name for log in logs], blocked)
+    bottom = draw_paragraph(canvas, _TOP + height + 20, " ".join(partition + cuts), "bold lost")
+    description = " ".join((_build_alt_text(logs, client_at), *partition, *cuts))
     table = Table(
         ("server", "process", "client", "on its disk"),
         tuple(
@@ -66,7 +75,7 @@ def cluster_overview(
         ),
     )
     return Picture(
-        canvas.render(_TOP + height + 20, title or "cluster overview", description),
+        canvas.render(bottom, title or "cluster overview", description),
         description,
         table,
     )
@@ -84,7 +93,7 @@ def _draw_links(canvas: Canvas, logs: Sequence[ServerLog], blocked: Links) -> No
     start = y_by_server.pop(leader)
     for name, y in y_by_server.items():
         if (leader, name) in blocked:
-            canvas.text(_LINK_X + 4, y, "partition", "small bold lost")
+            canvas.text(_LINK_X + 6, y, "no copies", "small lost")
             continue
         canvas.path(f"M{_PROCESS_X} {start}H{_LINK_X}V{y}", "leader-edge", stroke_width="1.4")
         canvas.arrow((_LINK_X, y), (_PROCESS_X - 3, y), "leader")
@@ -107,7 +116,7 @@ def _draw_process(canvas: Canvas, y: float, log: ServerLog, state: str) -> None:
         canvas.text((right + _DISK_X) / 2, y + 24, "writes", "small follower", text_anchor="middle")
 
 
-def _draw_disk(canvas: Canvas, y: float, log: ServerLog, missing: Sequence[LogEntry]) -> None:
+def _draw_disk(canvas: Canvas, y: float, log: ServerLog, committed: set[LogEntry]) -> None:
     """Draw a disk with the latest writes in its log, and count the committed ones that it lacks."""
     left, right, arc = _DISK_X, _DISK_X + _DISK_WIDTH, f"{_DISK_WIDTH / 2:g} {_ROUND}"
     top, foot = y + _ROUND, y + _ROW_HEIGHT - _ROUND
@@ -115,26 +124,37 @@ def _draw_disk(canvas: Canvas, y: float, log: ServerLog, missing: Sequence[LogEn
     canvas.path(body, "fill")
     canvas.path(body, "ink-edge", stroke_width="1.4")
     canvas.path(f"M{left} {top}A{arc} 0 0 0 {right} {top}", "ink-edge", stroke_width="1.4")
-    changes = [entry.text for entry in log.entries if entry.text not in INTERNAL_ENTRIES]
-    if behind := sum(entry.text not in INTERNAL_ENTRIES for entry in missing):
-        changes.append(f"{behind} write{'s' * (behind > 1)} missing")
-    changes = changes[-_MAX_ENTRIES:]
-    for column, text in enumerate(changes):
-        is_gap = behind and column == len(changes) - 1
-        x = left + 10 + column * (_ENTRY_WIDTH + 8)
+    boxes = [(e.text, e in log.uncommitted) for e in _list_writes(log)]
+    if behind := sum(entry.index > log.commit for entry in committed.difference(log.entries)):
+        boxes.append((f"{behind} write{'s' * (behind > 1)} missing", False))
+    if len(boxes) > _MAX_ENTRIES:
+        canvas.text(left + 3, y + 39, "…", "small")
+    boxes = boxes[-_MAX_ENTRIES:]
+    for column, (text, is_uncommitted) in enumerate(boxes):
+        is_gap = behind and column == len(boxes) - 1
+        x = left + 16 + column * (_ENTRY_WIDTH + 8)
         canvas.rect(x, y + 22, _ENTRY_WIDTH, 26, "ground")
         canvas.rect(x, y + 22, _ENTRY_WIDTH, 26, "lost-edge dotted" if is_gap else "ink-edge")
         style = "small bold lost" if is_gap else "small mono bold"
         shown = shortened(text, _ENTRY_WIDTH - 10, style)
         canvas.text(x + _ENTRY_WIDTH / 2, y + 39, shown, style, text_anchor="middle")
-    if not changes:
+        if is_uncommitted:
+            canvas.text(x + 12, y + _ROW_HEIGHT + 11, "↑ not committed", "small unknown")
+    if not boxes:
         canvas.text(left + 14, y + 39, _describe_writes(log), "small follower")
+
+
+def _list_writes(log: ServerLog) -> list[LogEntry]:
+    return [entry for entry in log.entries if entry.text not in INTERNAL_ENTRIES]
 
 
 def _describe_writes(log: ServerLog) -> str:
     if log.role == "unknown":
         return "not visible to clients"
-    writes = [entry.text for entry in log.entries if entry.text not in INTERNAL_ENTRIES]
+    writes = [
+        f"{entry.text} (not committed)" if entry in log.uncommitted else entry.text
+        for entry in _list_writes(log)
+    ]
     return ", ".join(["compacted entries"] * bool(log.compacted) + writes) or "no writes yet"
 
 

@@ -54,6 +54,7 @@ class ServerLog(FrozenStruct):
     vote: str = ""  # such as "votes for a", while that election is undecided
     is_refusal: bool = False
     unsynced: range = range(0)  # the indexes to mark as not on disk
+    uncommitted: tuple[LogEntry, ...] = ()  # the entries that no server has committed
 
     @property
     def last_index(self) -> int:
@@ -138,17 +139,11 @@ def server_logs(
         for name in side:
             _Row(canvas, _LEFT, y, grid, replicas[name]).draw()
             y += replicas[name].height
-    cuts = [
-        f"Messages from {sender} to {to} are lost."
-        for sender, to in sorted(blocked)
-        if any(sender in side and to in side for side in sides)
-    ]
+    cuts, partition = describe_network(list(replicas), blocked)
     faults = [*_describe_leaders(logs), *cuts] if is_whole_group else cuts
-    y = _draw_text(canvas, y, " ".join(faults), "bold lost")
-    y = _draw_text(canvas, y, _build_legend(rows), "small follower")
-    if len(sides) > 1:
-        faults.append(f"Network partition: {' ‖ '.join(' '.join(side) for side in sides)}.")
-    description = alt or " ".join((_build_alt_text(title, rows), *faults))
+    y = draw_paragraph(canvas, y, " ".join(faults), "bold lost")
+    y = draw_paragraph(canvas, y, _build_legend(rows), "small follower")
+    description = alt or " ".join((_build_alt_text(title, rows), *faults, *partition))
     table = Table(_COLUMNS, tuple(cells for row in rows for cells in _tabulate(row)))
     return Picture(canvas.render(y, title, description), description, table)
 
@@ -164,7 +159,7 @@ def staged_logs(stages: Mapping[str, Sequence[ServerLog]]) -> Picture:
     for start in range(0, len(items), per_line):
         y = _draw_stages(canvas, y, grid, dict(items[start : start + per_line]))
     omitted = f" · not shown: {_format_range(range(1, shared + 1))}" if shared else ""
-    y = _draw_text(canvas, y, _build_legend(rows) + omitted, "small follower")
+    y = draw_paragraph(canvas, y, _build_legend(rows) + omitted, "small follower")
     description = " ".join(_build_alt_text(title, stage) for title, stage in items)
     table = tuple(
         (str(number), *cells)
@@ -244,6 +239,18 @@ def _describe_leaders(logs: Sequence[ServerLog]) -> list[str]:
     if len(leaders) > 1:
         return [f"{len(leaders)} servers believe that they lead: {' and '.join(leaders)}."]
     return [] if leaders else ["There is no leader."]
+
+
+def describe_network(names: Sequence[str], blocked: Links) -> tuple[list[str], list[str]]:
+    """Return the sentences about single links that are cut, and those about a partition."""
+    sides = _find_sides(names, blocked)
+    cuts = [
+        f"Messages from {sender} to {to} are lost."
+        for sender, to in sorted(blocked)
+        if any(sender in side and to in side for side in sides)
+    ]
+    partition = f"Network partition: {' ‖ '.join(' '.join(side) for side in sides)}."
+    return cuts, [partition] if len(sides) > 1 else []
 
 
 def _find_sides(names: Sequence[str], blocked: Links) -> list[list[str]]:
@@ -432,7 +439,8 @@ def _draw_wall(canvas: Canvas, y: float, length: float) -> None:
         canvas.line(start, line_y, _LEFT + length, line_y, "lost-edge", stroke_width="3")
 
 
-def _draw_text(canvas: Canvas, y: float, text: str, style: str) -> float:
+def draw_paragraph(canvas: Canvas, y: float, text: str, style: str) -> float:
+    """Draw wrapped text below `y`, and return where it ends."""
     for line in lines(text, WIDTH - 2 * _LEFT, style) if text else ():
         canvas.text(_LEFT, y + 10, line, style)
         y += 18

@@ -7,7 +7,7 @@ nearest free spot. In a crowded diagram, a label without such a spot appears onl
 import math
 from collections.abc import Sequence
 from enum import IntEnum
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -25,6 +25,7 @@ _TICKS_COUNT = 9
 _LABEL_GAPS = (5, 14, 24, 36)  # horizontal distances to try between a label and its subject
 _MAX_LABEL_WIDTH = 480
 _MAX_LABELS_COUNT = 100  # more would not fit, and searching for their spots is slow
+_MIN_SERIES_COUNT = 3
 _INKS = {"ok": "client", "failed": "lost", "unknown": "unknown", "fsync": "ink"}
 
 
@@ -33,8 +34,12 @@ class _Rank(IntEnum):
     EVENT = 1
     INTERVAL = 2
     CALL = 3
-    LOSS = 4
-    MESSAGE = 5
+    SERIES = 4
+    LOSS = 5
+    MESSAGE = 6
+
+
+_SIDES = {_Rank.INTERVAL: (1,), _Rank.SERIES: (1,), _Rank.EVENT: (-1, 1)}  # 1: right of the anchor
 
 
 class SpaceTimeCanvas(Struct):
@@ -48,6 +53,7 @@ class SpaceTimeCanvas(Struct):
     labels: Labels
     queued: list[tuple[_Rank, Sequence[Point], str, str]] = []  # with anchors, text and style
     barriers: list[tuple[float, float, float]] = []  # each partition line: left, right and y
+    losses: dict[float, list[tuple[str, Point]]] = {}  # labels and crosses, by the sender's y
 
     @staticmethod
     def create(lanes: Sequence[str], clients: Sequence[str], span: float) -> "SpaceTimeCanvas":
@@ -195,18 +201,21 @@ class SpaceTimeCanvas(Struct):
 
     def finish(self) -> None:
         """Draw the queued labels, each to the right or left of one of its anchors."""
+        for sender_y, losses in self.losses.items():
+            for label, series in groupby(losses, key=lambda loss: loss[0]):
+                self._label_losses(label, sender_y, [cross for _, cross in series])
         distinct = dict.fromkeys(self.queued)  # a broadcast is lost at a single point
         ranked = sorted(distinct, key=lambda label: label[0])
         for rank, anchors, text, style in ranked[:_MAX_LABELS_COUNT]:
             length = width(text, style)
-            sides = {_Rank.INTERVAL: (1,), _Rank.EVENT: (-1, 1)}.get(rank, (1, -1))
+            sides = _SIDES.get(rank, (1, -1))
             spots = [
                 (x + gap if side > 0 else x - gap - length, y)
                 for gap in _LABEL_GAPS
                 for x, y in anchors
                 for side in sides
             ]
-            self.labels.place_clear(spots, text, style, may_cover=rank <= _Rank.CALL)
+            self.labels.place_clear(spots, text, style, may_cover=rank <= _Rank.SERIES)
 
     def _queue(self, rank: _Rank, anchors: Sequence[Point], text: str, style: str) -> None:
         if text:
@@ -222,8 +231,20 @@ class SpaceTimeCanvas(Struct):
         y = min(crossed, key=lambda y: abs(y - start[1]), default=last_y)
         self.canvas.line(*start, x, y, f"lost-edge {style}".rstrip(), stroke_width="2")
         self._draw_cross(x, y)
-        anchors = [(x, y - 14 if start[1] < y else y + 22), (x, y + 4)]
-        self._queue(_Rank.LOSS, anchors, f"lost: {label}" if label else "lost", "bold lost")
+        self.losses.setdefault(start[1], []).append((label, (x, y)))
+
+    def _label_losses(self, label: str, sender_y: float, crosses: Sequence[Point]) -> None:
+        """Label a sender's consecutive losses of one message. A series shares a label."""
+        text = f"lost: {label}" if label else "lost"
+        count = len({x for x, _ in crosses})  # a broadcast counts once
+        for x, y in crosses:
+            near, far = (y - 14, y + 22) if sender_y < y else (y + 22, y - 14)
+            if count >= _MIN_SERIES_COUNT:
+                anchors = _spread(x, crosses[-1][0], (far, near))
+                self._queue(_Rank.SERIES, anchors, f"{text} ({count} times)", "bold lost")
+                return
+            fallback = far if self.barriers else y + 4  # a partition line runs through the cross
+            self._queue(_Rank.LOSS, [(x, near), (x, fallback)], text, "bold lost")
 
     def _draw_cross(self, x: float, y: float) -> None:
         self.canvas.circle(x, y, 8, "lost")

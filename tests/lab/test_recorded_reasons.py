@@ -230,7 +230,7 @@ def test_overview_shows_no_forwarding_to_an_unreachable_leader():
         return before, overview(cluster, "b")
 
     pictures = run_isolated(main, seed=1, servers=3)
-    assert ["forwards requests" in picture.svg for picture in pictures] == [True, False]
+    assert ["forwards writes" in picture.svg for picture in pictures] == [True, False]
 
 
 def test_overview_does_not_call_an_external_server_crashed():

@@ -191,6 +191,7 @@ def group_logs(cluster: SimulatedCluster, bucket: str) -> tuple[ServerLog, ...]:
         for log in logs_at(records, group, servers=tuple(simulation.hosts))
     ]
     committed = dict.fromkeys(max(traced, key=lambda log: log.commit).entries)
+    effects = {_locate(record) for record in records if record.kind == "effect"}
     rows = []
     for log in traced:
         own = [record for record in records if record.server == log.name]
@@ -199,6 +200,10 @@ def group_logs(cluster: SimulatedCluster, bucket: str) -> tuple[ServerLog, ...]:
         gone = [entry for entry in dict.fromkeys(row.truncated) if entry not in held]
         applied = {_locate(record): None for record in own if record.kind == "effect"}
         is_undone = bool(gone) and all((entry.index, entry.term) in applied for entry in gone)
+        pending = (entry for entry in row.entries if entry.index > row.commit)
+        row = replace(
+            row, uncommitted=tuple(e for e in pending if (e.index, e.term) not in effects)
+        )
         rows.append(replace(row, truncated=tuple(gone), has_undone_commit=is_undone))
     return tuple(rows)
 
