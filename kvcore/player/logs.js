@@ -17,11 +17,15 @@ class LogView {
     this.svg = svg;
   }
 
-  draw(group, width, chosen) {
-    const { servers, texts } = this.playback.recording;
+  draw(group, width, chosen, step) {
+    const { servers, texts, events } = this.playback.recording;
     const replicas = this.playback.replicas(group);
     const names = servers.filter((name) => replicas[name]?.role);
     this.textOf = (index, term) => texts[group]?.[`${index}.${term}`] ?? "";
+    this.revisions = this.playback.state.groups?.[group]?.revisions ?? {};
+    this.showsRevisions = events.some(({ kind }) => kind === "violation"); // which cites them
+    this.citedNumbers =
+      step.kind === "violation" ? (step.caption.match(/ \d+/g) ?? []).map(Number) : [];
     this.chosen = chosen;
     const columns = this.placeColumns(
       names.map((name) => replicas[name]),
@@ -38,7 +42,8 @@ class LogView {
     ]);
   }
 
-  // Choose the indexes that fit: the first conflict, each log's end and what follows it, then the newest.
+  // Choose the indexes that fit: the first conflict, the revisions that a violation cites, each
+  // log's end and what follows it, then the newest.
   placeColumns(replicas, width) {
     const termsAt = (index, part = "log") => [
       ...new Set(replicas.map((replica) => replica[part]?.[index]).filter(Boolean)),
@@ -49,22 +54,25 @@ class LogView {
     ]);
     const indexes = [...new Set(known.map(Number))].sort((a, b) => b - a);
     const conflict = indexes.findLast((index) => termsAt(index).length > 1);
-    const measure = (index) =>
-      12 +
-      Math.max(
-        ...[...termsAt(index), ...termsAt(index, "truncated")].flatMap((term) => [
-          measureText(`#${index} term ${term}`, "11px") + 2,
-          Math.min(120, measureText(this.textOf(index, term), LABEL_FONT)),
-        ]),
-      );
+    const revisionsAt = (index) => termsAt(index).map((term) => this.revisions[`${index}.${term}`]);
+    const cited = indexes.filter((index) =>
+      revisionsAt(index).some((each) => this.citedNumbers.includes(each)),
+    );
     const ends = replicas.map(({ last }) => last).sort((a, b) => b - a);
     let columns = [];
-    for (const index of new Set([conflict, ...ends, ...ends.map((last) => last + 1), ...indexes])) {
+    const wanted = [
+      conflict,
+      ...cited.reverse(),
+      ...ends,
+      ...ends.map((last) => last + 1),
+      ...indexes,
+    ];
+    for (const index of new Set(wanted)) {
       if (!indexes.includes(index)) continue;
       let [right, previous] = [LOGS_LEFT, 0];
       const added = {
         index,
-        width: Math.ceil(measure(index)),
+        width: this.measureColumn(index, termsAt(index), termsAt(index, "truncated")),
         newestTerm: Math.max(...termsAt(index)),
       };
       const wider = [...columns, added]
@@ -81,6 +89,16 @@ class LogView {
     return columns;
   }
 
+  measureColumn(index, terms, truncatedTerms) {
+    const widths = [...terms, ...truncatedTerms].flatMap((term) => [
+      measureText(`#${index} term ${term}`, "11px") + 2,
+      Math.min(120, measureText(this.textOf(index, term), LABEL_FONT)),
+    ]);
+    if (this.showsRevisions && terms.length > 1)
+      widths.push(measureText("↑ rev 00, conflict", "11px"));
+    return Math.ceil(12 + Math.max(...widths));
+  }
+
   renderRow(name, replica, columns, y) {
     const isUp = this.playback.status(name) === "up";
     const leads = isUp && replica.role === "leader";
@@ -95,6 +113,8 @@ class LogView {
         hasGap &&
         (replica.truncated?.[index - 1] || replica.last > (columns[column - 1]?.index ?? 0)),
     );
+    const end = columns.at(-1);
+    if (replica.last > end?.index) gaps.push({ x: end.x + end.width + ENTRY_GAP + ELLIPSIS_WIDTH });
     return [
       html`<text y="${y + 22}" class="bold ${leads ? "leader" : isUp ? "" : "lost"}">${name}${leads ? "▲" : isUp ? "" : "×"}</text>`,
       ...gaps.map(
@@ -117,9 +137,11 @@ class LogView {
     const isConflict = term < newestTerm;
     const isCommitted = index <= (replica.commit ?? 0);
     const isSynced = index <= (replica.synced ?? 0) || text === "members"; // a log begins on disk
+    const revision = isCommitted && this.revisions[`${index}.${term}`];
     const description = [
       `#${index} ${text || "an entry"}${ENTRY_NOTES[text] ?? (text.endsWith(" ✕") ? " (a delete or purge)" : "")}, of term ${term}.`,
       `${server} ${isCommitted ? "knows that" : "doesn't know whether"} it is committed.`,
+      revision && `It was stored as revision ${revision}.`,
       !isSynced && "It is not on disk yet, so a power cut could lose it.",
       isConflict && "Another server has an entry of a later term here.",
       text.startsWith("✗") && "The write changed nothing: it was rejected, or a duplicate.",
@@ -127,9 +149,9 @@ class LogView {
       .filter(Boolean)
       .join(" ");
     const hasRoom = (replica.truncated?.[index] ?? term) === term;
-    const [remark, color] = isConflict
-      ? ["↑ conflict", "lost"]
-      : [isSynced ? "" : "not on disk", "unknown"];
+    let [remark, color] = [revision && this.showsRevisions ? `↑ rev ${revision}` : "", "follower"];
+    if (isConflict) [remark, color] = [remark ? `${remark}, conflict` : "↑ conflict", "lost"];
+    else if (!isSynced) [remark, color] = ["not on disk", "unknown"];
     return html`<g ${selectable(key, description, this.chosen === key)} transform="translate(${x} ${y})">
       <rect width="${width}" height="${isCommitted ? ENTRY_HEIGHT : 17}" rx="3" class="${termTint(term)}"/>
       <rect width="${width}" height="${ENTRY_HEIGHT}" rx="3" class="entry ${isCommitted ? "" : "dashed"}"/>

@@ -10,7 +10,7 @@ _REFUSAL_TEXTS: dict[Field, str] = {  # by the reason that Raft reported
     "stale term": "it is already in term {term}",
     "lost log": "it has lost its log",
     "no log": "it has no log yet",
-    "leader": "it was still the leader when it read the request",
+    "leader": "it was the leader when it read the request",
     "active leader": "it has recently heard from the leader, {other}",
     "custom rule": "its custom vote rule says no",
     "voted": "its vote in term {term} went to {other}",

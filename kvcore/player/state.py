@@ -13,7 +13,8 @@
                  "voters": 3, "last": 5, "commit": 4, "synced": 5,
                  "log": {"5": 2},               the term of each entry, by its index
                  "truncated": {"5": 1}}},
-                 "values": {"color": "red"}}}
+                 "revisions": {"4.2": 1},       by the index and term of the entry
+                 "values": {"color": "red"}, "valuesFrom": "n1"}}
 
 Each event carries a JSON merge patch (RFC 7396): objects are merged, and null deletes. The frontend
 only applies patches and draws; all interpretation happens in Python.
@@ -54,9 +55,9 @@ def state_after(changes: Iterable[StatePatch], begin: PlayerState | None = None)
 def prune_state(state: PlayerState) -> PlayerState:
     """Drop log entries and client calls that are too old to display, and return the state."""
     for group in state.get("groups", {}).values():
-        for replica in group.get("replicas", {}).values():
-            for name in [name for name in ("log", "truncated") if name in replica]:
-                replica[name] = dict(list(replica[name].items())[-_ENTRIES_COUNT:])
+        for part in (group, *group.get("replicas", {}).values()):
+            for name in [name for name in ("log", "truncated", "revisions") if name in part]:
+                part[name] = dict(list(part[name].items())[-_ENTRIES_COUNT:])
     calls: dict[str, list[str]] = {}
     for number, call in state.get("operations", {}).items():
         calls.setdefault(call["client"], []).append(number)

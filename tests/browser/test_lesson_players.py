@@ -34,6 +34,7 @@ READ_STEPS = """() => player.steps.map((step, index) => {
         caption: caption.textContent,
         replicas: Object.fromEntries(replicas.map(([name, {role, term, votes}]) =>
             [name, {role, term, votes: {...votes}, status: player.playback.status(name)}])),
+        side: player.part(".side").textContent,
         timers: all("[data-timer]").map((timer) => timer.dataset.timer),
         controls: all(".bar button, .bar input, .actions, summary")
             .map((control) => [box(control).x, box(control).y]),
@@ -136,6 +137,17 @@ def test_captions_stay_long_enough_and_the_run_is_short(lesson, steps):
         assert sum(step["duration"] for step in alike) >= 40 * len(caption), caption
     shortest, longest = (15, 30) if lesson == "04" else (0, 90)
     assert shortest < steps[-1]["offset"] / 1000 < longest
+
+
+def test_a_violation_shows_its_revisions_and_whose_values_these_are(lesson, steps):
+    if lesson == "13":
+        (step,) = [step for step in steps if step["kind"] == "violation"]
+        assigned, known = re.findall(r" (\d+)", step["caption"])
+        assert step["side"].count(f"rev {assigned}") == 2
+        assert f"rev {known}" in step["side"]
+        assert "according to n2" in step["side"]
+    elif lesson != "b5":  # the other players run a correct Raft
+        assert not any("according to" in step["side"] for step in steps)
 
 
 def test_controls_never_move(steps):

@@ -12,10 +12,12 @@ from kvcore import limits
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.jetstream.stream import publish
 from kvcore.lab.players import player
+from kvcore.player.bucket import CommittedBucket
 from kvcore.player.calls import GAVE_UP
 from kvcore.player.events import VOTE_REJECTED, EventReader
 from kvcore.player.state import apply, build_table, state_after
 from kvcore.sim.simulation import Simulation
+from kvcore.trace import Trace
 from kvcore.verify.fault_run import fault_run
 
 GROUP = "KV_b"
@@ -483,6 +485,21 @@ def test_reports_commit_without_quorum():
     assert words[-1].endswith(f"colour=red, though only {leader} has it")
 
 
+def test_values_are_those_of_one_server_when_commits_conflict():
+    committed, values = CommittedBucket(), {}
+    for server, index, term, key, expected in [
+        ("n1", 1, 2, "a", "a"),
+        ("n2", 1, 3, "x", "x"),
+        ("n1", 2, 2, "b", "ab"),
+        ("n1", 3, 2, "c", "abc"),
+        ("n2", 2, 3, "y", "xy"),
+    ]:
+        fields = {"index": index, "term": term, "revision": index, "key": key, "value": "1"}
+        record = Trace(time=0, server=server, kind="effect", fields=fields)
+        apply(values, committed.apply(record, dict.fromkeys(range(1, index + 1), term)))
+        assert set(values) == set(expected)
+
+
 def test_shows_watcher_notifications_for_puts_and_deletes():
     async def main():
         kv = await bucket(simulation, name="app")
@@ -524,7 +541,7 @@ def test_rejected_vote_follows_its_request():
     refused = next(each for each in reader.recording.events if each.kind == VOTE_REJECTED)
     reason = f"its log was newer than {late}'s when it read the request"
     assert refused.text == f"{other} refuses {late}'s pre-vote: {reason}"
-    asked = f"A retry gets through. {late} asks {other}: would you vote for me?"
+    asked = f"Once again, {late} asks {other}: would you vote for me?"
     assert asked in [each.text for each in reader.recording.events if each.at < refused.at][-3:]
     until = [each.change for each in reader.recording.events if each.at <= refused.at]
     state = state_after(until)
@@ -558,7 +575,7 @@ def test_election_after_a_pause_names_the_timer_and_why_the_old_leader_refuses()
     text = describe_failover(Simulation.pause, Simulation.resume)
     assert "'s timer expires" in text
     assert "campaigns early" not in text
-    assert "pre-vote: it was still the leader when it read the request" in text
+    assert "pre-vote: it was the leader when it read the request" in text
 
 
 def read_final_state(simulation):

@@ -69,7 +69,7 @@ CLAIMS = {
     r"(\w+) (?:refuses|rejects) .*: it is already in term (\d+)": lambda m, name, term: (
         m.latest[name].hard.term >= term
     ),
-    r"(\w+) refuses .*: it was still the leader": lambda m, name: (
+    r"(\w+) refuses .*: it was the leader": lambda m, name: (
         Role.LEADER in (m.before[name].role, m.latest[name].role)
     ),
     r"(\w+) refuses .*: it has recently heard from the leader, (\w+)": lambda m, _, leader: (
