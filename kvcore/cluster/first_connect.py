@@ -49,6 +49,9 @@ def patch_first_connect(notebook: ClusterScope) -> Iterator[None]:
         if is_elsewhere or type(client) is not Client or len(args) > 1:
             await original(client, *args, **options)
         else:
+            if (simulation := scope.simulation) is not None:  # so that the player can use it
+                simulation.record_client(client, options)
+                simulation.loop.network.traffic.watch_timeouts(client, lambda: simulation.now)
             await _FirstConnect(client, scope, options).run(original, *args)
 
     Client.connect = connect

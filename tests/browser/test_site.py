@@ -11,7 +11,7 @@ import kvcore.testing
 from kvcore.lessons import find_lesson, lessons, locate, notebooks
 from tests.browser.keyboard import move_controls
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
-from tests.support.chromium import FLAGS
+from tests.support.chromium import EXTEND_WIDGET_TIMEOUT, FLAGS
 from tests.support.jupyterlab import Lab
 from tests.support.require import ROOT, find, program, require
 from tests.support.static_host import static_host
@@ -76,6 +76,7 @@ def page(browser):
     """Yield a page in a fresh browser context. Any JavaScript error fails the test."""
     thrown: list[str] = []
     context = browser.new_context(viewport={"width": 1280, "height": 1000})
+    context.add_init_script(EXTEND_WIDGET_TIMEOUT)
     page = context.new_page()
     page.set_default_timeout(PAGE_S * 1000)
     page.on("pageerror", lambda error: thrown.append(str(error)))

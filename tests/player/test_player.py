@@ -192,11 +192,14 @@ def test_a_forked_run_keeps_the_calls_that_came_before():
         moment = simulation.run(puts(simulation))
         reader = EventReader(simulation)
         reader.read()
-        with simulation.run(simulation.rewind(moment)) as again:
-            forked = reader.forked(again, moment // 1000)
+        at = moment // 1000
+        count = sum(event.at <= at for event in reader.recording.events)
+        with simulation.run(simulation.rewind(at * 1000)) as again:
+            forked = reader.forked(again, at - 1, count)  # before the microsecond of the ack
             forked.read()
             state = state_after(event.change for event in forked.recording.events)
-    assert [each["text"] for each in state["operations"].values()][-1] == "puts colour=blue"
+    *_, call = state["operations"].values()
+    assert (call["text"], call["outcome"]) == ("puts colour=blue", "ok")
     assert state["groups"][GROUP]["values"] == {"colour": "blue"}
 
 
@@ -215,7 +218,7 @@ def test_repeated_forks_at_the_first_step_keep_the_earlier_calls():
         begin = reader.recording.begin
         for _ in range(2):
             with simulation.run(simulation.rewind(begin * 1000)) as again:
-                reader = reader.forked(again, begin - 1)
+                reader = reader.forked(again, begin - 1, 0)
                 reader.read()
             recording = reader.recording
             state = state_after((event.change for event in recording.events), recording.state)
@@ -280,7 +283,7 @@ def test_a_fork_keeps_the_log_of_a_bucket_with_one_replica():
         reader.read()
         moment = simulation.elapsed
         with simulation.run(simulation.rewind(moment)) as again:
-            forked = reader.forked(again, moment // 1000)
+            forked = reader.forked(again, moment // 1000, len(reader.recording.events))
             forked.read()
             state = state_after(event.change for event in forked.recording.events)
     assert state["groups"][GROUP]["values"] == {"colour": "blue"}

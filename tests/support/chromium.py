@@ -1,5 +1,11 @@
-"""Command-line flags for headless Chromium without background network traffic."""
+"""Settings for headless Chromium."""
 
+# anywidget drops all messages to a widget that takes two seconds to load, as on a busy machine.
+EXTEND_WIDGET_TIMEOUT = """{
+    const timeout = AbortSignal.timeout.bind(AbortSignal);
+    AbortSignal.timeout = (ms) => timeout(ms === 2000 ? window.widgetTimeoutMs ?? 600000 : ms);
+}"""
+# These also turn off background network traffic.
 FLAGS = [
     *("--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync"),
     *("--disable-background-networking", "--disable-component-update"),

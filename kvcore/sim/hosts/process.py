@@ -15,6 +15,8 @@ from contextlib import AbstractContextManager, nullcontext
 from random import Random
 from typing import Any, Protocol, TypeAlias
 
+from msgspec.structs import replace
+
 from kvcore import limits
 from kvcore.custom_code import LIMIT_SECONDS, CustomCodeError, limit_cpu_time
 from kvcore.limits import Nanos
@@ -163,7 +165,7 @@ class SimulatedProcess:
         self._maintenance_timer: asyncio.TimerHandle | None = None
         self._flush_timer: asyncio.TimerHandle | None = None
         self._last_conn = 0
-        self._replayed_clients: dict[int, None] = {}  # connection IDs
+        self._replayed_clients: dict[int, int] = {}  # connection IDs, by recorded ID
         if self._clock.date_ahead:
             self.node.handle(ClockSet(self._clock.date_ahead), self._clock.now)
 
@@ -218,15 +220,16 @@ class SimulatedProcess:
     def replay(self, event: ClientEvent) -> None:
         """Pass a replayed client event to the node. Replies to it are discarded."""
         if isinstance(event, ClientConnected):
-            self._last_conn = event.conn
-            self._replayed_clients[event.conn] = None
-        elif isinstance(event, ClientClosed):
+            self._last_conn += 1  # a live client may have taken the recorded ID
+            self._replayed_clients[event.conn] = self._last_conn
+        if conn := self._replayed_clients.get(event.conn):
+            self.handle_client_event(replace(event, conn=conn))
+        if isinstance(event, ClientClosed):
             self._replayed_clients.pop(event.conn, None)
-        self.event(event)
 
     def end_replay(self) -> None:
         """Close the replayed clients' connections."""
-        for conn in self._replayed_clients:
+        for conn in self._replayed_clients.values():
             self.handle_client_event(ClientClosed(conn, "rewound"))
         self._replayed_clients.clear()
 

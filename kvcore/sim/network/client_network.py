@@ -67,9 +67,12 @@ class Network:
         self._closed_in_partition: list[Transport] = []  # their data can still arrive
         self._client_port = 50_000
         self.traffic = ClientTraffic()
+        self.has_latency = True
 
     def delay(self) -> Nanos:
         """Return a random one-way latency in nanoseconds."""
+        if not self.has_latency:
+            return 0
         return self._rng.randrange(limits.LINK_MIN_NS, limits.LINK_MAX_NS)
 
     def listen(

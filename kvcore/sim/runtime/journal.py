@@ -4,7 +4,7 @@ The seed determines the behavior of servers, disks and links. The only external 
 traffic and calls to methods such as `crash`. To rewind, `replay` feeds the same inputs at the same
 times to a new simulation with the same seed, and stops early.
 
-Clients are not recreated, because their state reflects later events. Their connections are closed
+Clients are not replayed, because their state reflects later events. Their connections are closed
 when the replay ends.
 
 A journal can only be replayed by the code that recorded it.
@@ -29,7 +29,7 @@ class ReplayHost(Protocol):
     """The host interface that a journal replay uses."""
 
     def replay(self, event: ClientEvent) -> None:
-        """Pass a recorded client event to the server."""
+        """Pass a recorded client event to the server, which journals it again."""
 
     def end_replay(self) -> None:
         """Close the replayed clients' connections."""
@@ -37,8 +37,6 @@ class ReplayHost(Protocol):
 
 class ReplayTarget(Protocol):
     """The interface of the simulation into which a journal is replayed."""
-
-    journal: "Journal"
 
     @property
     def elapsed(self) -> Nanos:
@@ -102,7 +100,6 @@ class Journal:
             await _sleep_until(simulation, entry.at)
             match entry:
                 case ClientInput(_, host, event):
-                    simulation.journal.append(entry)
                     simulation.hosts[host].replay(event)
                 case MethodCall(_, method, arguments):
                     with suppress(StorageError):  # a restart that was refused is refused again

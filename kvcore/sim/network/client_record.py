@@ -1,0 +1,65 @@
+"""Record how each client has connected, so that a rewound simulation can recreate the client."""
+
+from collections.abc import Mapping
+from functools import wraps
+from typing import Any
+
+from nats.aio.client import Client
+
+from kvcore.limits import Nanos
+from kvcore.sim.network.client_network import Network
+
+
+class ClientRecord:
+    """The settings and connections of one client. Create the record before the client connects.
+
+    Attributes:
+        options: The arguments of `connect`, without callbacks.
+        jetstream_options: The arguments of the latest `jetstream` call, such as `timeout`.
+        connections: The time of each connection, and the URLs that the client could then use,
+            beginning with its own server. A final item without URLs means that the client closed.
+    """
+
+    def __init__(self, client: Client, options: Mapping[str, Any], network: Network) -> None:
+        self.client = client
+        self.options = {name: value for name, value in options.items() if not callable(value)}
+        self.jetstream_options: dict[str, Any] = {}
+        self.connections: list[tuple[Nanos, list[str]]] = []
+        self._network = network
+        self._watch(client)
+
+    @property
+    def name(self) -> str:
+        """The client's label in diagrams, or "" if it has neither a name nor a request yet."""
+        return self._network.traffic.name_of(self.client) or self.options.get("name", "")
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the client is connected, or is trying to reconnect."""
+        return bool(self.connections and self.connections[-1][1])
+
+    def _watch(self, client: Client) -> None:
+        # nats-py has one callback per event, and those belong to the application.
+        handshake, close = client._process_connect_init, client._close  # noqa: SLF001
+        jetstream = client.jetstream
+
+        async def watch_handshake() -> None:
+            __tracebackhide__ = True
+            began = self._network.clock.now
+            *others, current = (url.geturl() for url in client.servers)  # nats-py rotates them
+            await handshake()
+            self.connections.append((began, [current, *others]))
+
+        async def watch_close(status: int, *args: Any, **options: Any) -> None:
+            if status == Client.CLOSED and self.is_open:
+                self.connections.append((self._network.clock.now, []))
+            await close(status, *args, **options)
+
+        @wraps(jetstream)
+        def watch_jetstream(**options: Any) -> Any:
+            context = jetstream(**options)
+            self.jetstream_options = options
+            return context
+
+        client._process_connect_init, client._close = watch_handshake, watch_close  # noqa: SLF001
+        client.jetstream = watch_jetstream
