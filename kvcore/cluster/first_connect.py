@@ -19,6 +19,7 @@ from nats.errors import NoServersError
 from kvcore.cluster.scope import RUN_SCOPE, ClusterScope
 from kvcore.sim.errors import NoTracebackError, NotSupportedError
 from kvcore.sim.runtime.loop import VirtualLoop
+from kvcore.sim.simulation import Simulation
 
 _ADVICE = "Write `await nats.connect(cluster.urls)`"
 
@@ -49,9 +50,8 @@ def patch_first_connect(notebook: ClusterScope) -> Iterator[None]:
         if is_elsewhere or type(client) is not Client or len(args) > 1:
             await original(client, *args, **options)
         else:
-            if (simulation := scope.simulation) is not None:  # so that the player can use it
-                simulation.record_client(client, options)
-                simulation.loop.network.traffic.watch_timeouts(client, lambda: simulation.now)
+            if scope.simulation is not None:
+                _record_for_player(scope.simulation, client, options)
             await _FirstConnect(client, scope, options).run(original, *args)
 
     Client.connect = connect
@@ -59,6 +59,12 @@ def patch_first_connect(notebook: ClusterScope) -> Iterator[None]:
         yield
     finally:
         Client.connect = original
+
+
+def _record_for_player(simulation: Simulation, client: Client, options: dict[str, Any]) -> None:
+    if all(record.client is not client for record in simulation.client_records):
+        simulation.record_client(client, options)
+        simulation.loop.network.traffic.watch_timeouts(client, lambda: simulation.now)
 
 
 class _FirstConnect:

@@ -69,7 +69,7 @@ function describeLosses(events) {
   return lost.length > 1 ? ` The messages${which} are lost.` : ` The message${which} is lost.`;
 }
 
-function groupEvents(events, group) {
+function groupEvents(events, group, clicks) {
   const shown = [...events.entries()].filter(
     ([, event]) => event.text && (event.group ?? group) === group,
   );
@@ -77,8 +77,9 @@ function groupEvents(events, group) {
   let [nextAt, faultAt] = [Infinity, Infinity];
   for (const [index, event] of shown.reverse()) {
     if (event.kind === "fault") faultAt = event.at;
+    // News of a commit must not interrupt other steps. But a click must not remove a step.
     if (event.kind !== "learn") nextAt = event.at;
-    else if (nextAt - event.at <= BURST_MICROSECONDS) continue; // news of a commit must not interrupt
+    else if (nextAt - event.at <= BURST_MICROSECONDS && !clicks.includes(nextAt)) continue;
     // A message that a fault catches in flight isn't lost before that fault.
     const isCaught = event.lost && faultAt < event.until;
     captioned.push([index, isCaught ? { ...event, lost: false, lostAt: faultAt } : event]);
@@ -98,7 +99,7 @@ function buildSteps(playback, group, clicks) {
   const { events, begin, end } = playback.recording;
   const grouped = [
     { first: 0, start: begin, kind: "begin", events: [] },
-    ...groupEvents(events, group),
+    ...groupEvents(events, group, clicks),
   ];
   const steps = [];
   let hasWaited = false;

@@ -8,6 +8,9 @@ from nats.aio.client import Client
 
 from kvcore.limits import Nanos
 from kvcore.sim.network.client_network import Network
+from kvcore.sim.network.client_traffic import get_inbox
+
+_JETSTREAM_TIMEOUT_SECONDS = 5  # nats-py's default
 
 
 class ClientRecord:
@@ -15,7 +18,7 @@ class ClientRecord:
 
     Attributes:
         options: The arguments of `connect`, without callbacks.
-        jetstream_options: The arguments of the latest `jetstream` call, such as `timeout`.
+        timeout: The timeout, in seconds, of its latest request about a bucket.
         connections: The time of each connection, and the URLs that the client could then use,
             beginning with its own server. A final item without URLs means that the client closed.
     """
@@ -23,15 +26,17 @@ class ClientRecord:
     def __init__(self, client: Client, options: Mapping[str, Any], network: Network) -> None:
         self.client = client
         self.options = {name: value for name, value in options.items() if not callable(value)}
-        self.jetstream_options: dict[str, Any] = {}
+        self.timeout: float = _JETSTREAM_TIMEOUT_SECONDS
         self.connections: list[tuple[Nanos, list[str]]] = []
+        self._inbox = ""  # nats-py forgets it when the client closes
         self._network = network
         self._watch(client)
 
     @property
     def name(self) -> str:
         """The client's label in diagrams, or "" if it has neither a name nor a request yet."""
-        return self._network.traffic.name_of(self.client) or self.options.get("name", "")
+        inbox = get_inbox(self.client) or self._inbox
+        return self._network.traffic.name_of_inbox(inbox) or self.options.get("name", "")
 
     @property
     def is_open(self) -> bool:
@@ -41,7 +46,7 @@ class ClientRecord:
     def _watch(self, client: Client) -> None:
         # nats-py has one callback per event, and those belong to the application.
         handshake, close = client._process_connect_init, client._close  # noqa: SLF001
-        jetstream = client.jetstream
+        request = client.request
 
         async def watch_handshake() -> None:
             __tracebackhide__ = True
@@ -52,14 +57,16 @@ class ClientRecord:
 
         async def watch_close(status: int, *args: Any, **options: Any) -> None:
             if status == Client.CLOSED and self.is_open:
+                self._inbox = get_inbox(client)
                 self.connections.append((self._network.clock.now, []))
             await close(status, *args, **options)
 
-        @wraps(jetstream)
-        def watch_jetstream(**options: Any) -> Any:
-            context = jetstream(**options)
-            self.jetstream_options = options
-            return context
+        @wraps(request)
+        async def watch_request(subject: str, *args: Any, **options: Any) -> Any:
+            __tracebackhide__ = True
+            if "KV" in str(subject):
+                self.timeout = options.get("timeout", self.timeout)
+            return await request(subject, *args, **options)
 
         client._process_connect_init, client._close = watch_handshake, watch_close  # noqa: SLF001
-        client.jetstream = watch_jetstream
+        client.request = watch_request
