@@ -3,7 +3,11 @@
 # anywidget drops all messages to a widget that takes two seconds to load, as on a busy machine.
 EXTEND_WIDGET_TIMEOUT = """{
     const timeout = AbortSignal.timeout.bind(AbortSignal);
-    AbortSignal.timeout = (ms) => timeout(ms === 2000 ? window.widgetTimeoutMs ?? 600000 : ms);
+    const expired = {addEventListener: (_, listener) => listener()};
+    AbortSignal.timeout = (ms) => {
+        if (ms !== 2000) return timeout(ms);
+        return window.isStalled ? expired : timeout(600000);
+    };
 }"""
 # These also turn off background network traffic.
 FLAGS = [
