@@ -27,8 +27,8 @@ IGNORED_KINDS = {
     *("peer-connected", "peer-disconnected", "peer-oversize", "server-refused"),
 }
 EMITTED_KIND = re.compile(
-    r"(?:\b(?:note|record|_?record_event|_?record_detail|_warn_if_slow)\(\s*|Trace\([^,]+, [^,]+, "
-    r'|_store\(\([^"]+|decision == )"([a-z-]+)"'
+    r"(?:\b(?:note|note_action|record|_?record_event|_?record_detail|_warn_if_slow)\(\s*"
+    r'|Trace\([^,]+, [^,]+, |_store\(\([^"]+|decision == )"([a-z-]+)"'
 )
 CAPTIONS = {  # words from the caption of each fault's start, and from that of its end
     "crash": ("n1 crashes", "n1 starts"),
