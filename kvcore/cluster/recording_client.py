@@ -65,7 +65,7 @@ class OperationLog:
     ) -> None:
         self.clock = clock
         self.describe_cluster = describe_cluster
-        self.rows: deque[OperationRow] = deque(maxlen=limits.OPERATIONS_COUNT)
+        self.rows: deque[OperationRow] = deque(maxlen=limits.MAX_RECORDED_OPERATIONS)
         self.client_numbers = itertools.count(1)
 
     @property
@@ -167,7 +167,7 @@ class RecordingClient(Client):  # type: ignore[misc]
 
 
 def _preview(value: bytes) -> str:
-    return decode_text(value[: limits.OPERATION_VALUE_BYTES])
+    return decode_text(value[: limits.MAX_OPERATION_VALUE_BYTES])
 
 
 def _encode_headers(headers: Mapping[str, Any] | None) -> bytes:

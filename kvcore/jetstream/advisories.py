@@ -20,7 +20,7 @@ from typing import NamedTuple
 from kvcore.jetstream.acks import Acknowledgment
 from kvcore.jetstream.documents import write
 from kvcore.jetstream.go_format import rfc3339
-from kvcore.limits import AUDIT_TEXT_BYTES, Nanos
+from kvcore.limits import MAX_AUDIT_TEXT_BYTES, Nanos
 
 AUDIT = "$JS.EVENT.ADVISORY.API"
 _ADVISORY = "$JS.EVENT.ADVISORY."
@@ -117,8 +117,8 @@ def describe_request(
 
 def truncate_for_audit(text: bytes) -> str:
     """Decode a request or response for the audit advisory, truncating it if it is large."""
-    prefix = text[:AUDIT_TEXT_BYTES].decode("utf-8", "replace")
-    omitted_bytes = len(text) - AUDIT_TEXT_BYTES
+    prefix = text[:MAX_AUDIT_TEXT_BYTES].decode("utf-8", "replace")
+    omitted_bytes = len(text) - MAX_AUDIT_TEXT_BYTES
     return f"{prefix}… {omitted_bytes} bytes more" if omitted_bytes > 0 else prefix
 
 

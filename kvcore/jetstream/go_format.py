@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 
 from kvcore.limits import (
-    DURATION_MAX_NS,
     HOUR_NS,
+    MAX_DURATION_NS,
     MICROSECOND_NS,
     MILLISECOND_NS,
     MINUTE_NS,
@@ -96,14 +96,14 @@ def parse_duration(text: str, units: Mapping[str, Nanos] = DURATION_UNITS) -> Na
         if not whole + fraction or unit not in units:
             return None
         total += int(whole + fraction) * units[unit] // 10 ** len(fraction)
-    if total > DURATION_MAX_NS:
+    if total > MAX_DURATION_NS:
         return None
     return -total if text.startswith("-") else total
 
 
 def time_left(end: Nanos, now: Nanos) -> Nanos:
     """Return the nanoseconds until `end`, capped at Go's maximum duration."""
-    return min(end - now, DURATION_MAX_NS)
+    return min(end - now, MAX_DURATION_NS)
 
 
 NEVER = "0001-01-01T00:00:00Z"

@@ -138,7 +138,7 @@ class Interest(Generic[S]):
 
     def _match_and_cache(self, subject: str, stem: str) -> Match[S]:
         """Match a subject and cache the result under the subject or its stem."""
-        if len(self._cache) + len(self._by_stem) >= limits.INTEREST_CACHE_COUNT:
+        if len(self._cache) + len(self._by_stem) >= limits.MAX_CACHED_SUBJECTS:
             self._cache.clear()
             self._by_stem.clear()
         matched, covers_stem = self._walk(subject)

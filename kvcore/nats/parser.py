@@ -74,8 +74,8 @@ class Parser:
 
     def __init__(
         self,
-        max_payload: int = limits.PAYLOAD_BYTES,
-        max_control_line: int = limits.CONTROL_LINE_BYTES,
+        max_payload: int = limits.MAX_PAYLOAD_BYTES,
+        max_control_line: int = limits.MAX_CONTROL_LINE_BYTES,
     ) -> None:
         self._payload_max = max_payload
         self._line_max = max_control_line

@@ -175,7 +175,7 @@ class PermissionChecker:
         """Grant temporary permission to publish to a delivered message's reply subject."""
         if self._permissions.responses is None or not reply or self._is_granted(reply):
             return
-        if len(self._replies) >= limits.RESPONSES_COUNT:
+        if len(self._replies) >= limits.MAX_RESPONSES:
             self._prune()
         self._replies[reply] = (self._clock(), 0)
 
@@ -201,12 +201,12 @@ class PermissionChecker:
             for reply, grant in self._replies.items()
             if self._is_reply_allowed(*grant)
         ]
-        if len(live) >= limits.RESPONSES_COUNT:
+        if len(live) >= limits.MAX_RESPONSES:
             live = live[len(live) // 2 :]
         self._replies = dict(live)
 
 
 def _cache_result(cache: dict[_Key, bool], key: _Key, *, value: bool) -> None:
-    if len(cache) >= limits.PERMISSION_CACHE_COUNT:
+    if len(cache) >= limits.MAX_CACHED_PERMISSIONS:
         cache.clear()
     cache[key] = value

@@ -15,7 +15,7 @@ from kvcore.jetstream import advisories
 from kvcore.jetstream.advisories import Advisory
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.go_format import rfc3339
-from kvcore.limits import AUDITS_WAITING_COUNT
+from kvcore.limits import MAX_WAITING_AUDITS
 from kvcore.nats.session import Session
 from kvcore.node.routing.broker import Broker
 from kvcore.node.routing.clients import ACCOUNT
@@ -58,7 +58,7 @@ class Advisories:
             return
         self._waiting.setdefault(message.reply, deque()).append(audit_request)
         self._waiting_count += 1
-        if self._waiting_count > AUDITS_WAITING_COUNT:
+        if self._waiting_count > MAX_WAITING_AUDITS:
             self.on_reply(next(iter(self._waiting)), b"")
 
     def on_reply(self, to: str, payload: bytes) -> None:

@@ -114,7 +114,7 @@ class UsageMeasured(FrozenStruct):
 class DiskSpaceReport(FrozenStruct):
     """Event: the driver measured the disk space available for client data.
 
-    The value is capped at `limits.DISK_REPORT_MAX_BYTES`, which is also the initial value.
+    The value is capped at `limits.MAX_DISK_REPORT_BYTES`, which is also the initial value.
     A negative value means that earlier writes are waiting for space.
     """
 

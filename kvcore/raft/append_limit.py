@@ -1,7 +1,7 @@
 """Limit the entries that a custom Raft sends, so that a follower can catch up from any backlog.
 
 A class may send a whole backlog at once, but a link limits the size of a frame and of its buffer.
-So each follower gets `limits.APPEND_BYTES` of entries per event-loop iteration. Of a larger
+So each follower gets `limits.MAX_APPEND_BYTES` of entries per event-loop iteration. Of a larger
 message, it gets the first part that it lacks, and the next part when it has acknowledged that one.
 
 The class gets a successful reply only for the last part. To the class, the message is merely
@@ -33,16 +33,16 @@ class AppendLimit:
         spent = self._spent_bytes.get(to, 0)
         if has_entries := bool(entries):
             self.unfinished[to] = message
-            if spent >= limits.APPEND_BYTES:
+            if spent >= limits.MAX_APPEND_BYTES:
                 return None
-        is_large = spent + sum(ENTRY_BYTES + len(e.data) for e in entries) > limits.APPEND_BYTES
+        is_large = spent + sum(ENTRY_BYTES + len(e.data) for e in entries) > limits.MAX_APPEND_BYTES
         if is_large and (skipped := min(match - previous, len(entries))) > 0:
             term = entries[skipped - 1].term
             previous, entries = previous + skipped, entries[skipped:]
             message = replace(message, previous_index=previous, previous_term=term, entries=entries)
         for count, entry in enumerate(entries):
             spent = self._spent_bytes[to] = spent + ENTRY_BYTES + len(entry.data)
-            if count and spent > limits.APPEND_BYTES:
+            if count and spent > limits.MAX_APPEND_BYTES:
                 self._cuts.add((to, previous + count))
                 commit = min(message.commit, previous + count)
                 return replace(message, entries=entries[:count], commit=commit)

@@ -22,7 +22,7 @@ class CommitHistory:
         if samples and now - samples[-1][0] < limits.COMMIT_SAMPLE_NS:
             return
         samples.append((now, old_commit))
-        while samples[0][0] < now - limits.FOLLOWER_LAG_MAX_NS:
+        while samples[0][0] < now - limits.MAX_FOLLOWER_LAG_NS:
             del samples[0]
 
     def find_commit_at(self, time: Nanos, commit: int) -> int:

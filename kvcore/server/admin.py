@@ -57,7 +57,7 @@ class Admin:
             OSError: The port cannot be opened or the file cannot be written.
         """
         self._listener = Listener(socket.create_server(("127.0.0.1", 0)))
-        self._listener.limit(limits.ADMIN_CONNECTIONS_COUNT, warn)
+        self._listener.limit(limits.MAX_ADMIN_CONNECTIONS, warn)
         await self._listener.accept(self._make_protocol)
         port = self._listener.port
         self._path = Path(directory) / f"kvcore_{os.getpid()}.admin"
@@ -74,7 +74,7 @@ class Admin:
             task.cancel()
 
     def _make_protocol(self) -> asyncio.BaseProtocol:
-        reader = asyncio.StreamReader(limit=limits.ADMIN_LINE_BYTES)
+        reader = asyncio.StreamReader(limit=limits.MAX_ADMIN_LINE_BYTES)
         return asyncio.StreamReaderProtocol(reader, self._handle_connection)
 
     async def _handle_connection(

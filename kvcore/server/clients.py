@@ -1,8 +1,8 @@
 """Track client connections: output, backpressure, closing and injected partitions.
 
 The driver identifies each client transport by a connection ID, and writes to it once per event-loop
-iteration. A client with more than `limits.PENDING_OUTPUT_BYTES` of unread output is a slow consumer
-and is disconnected. A closing connection gets a grace period to read its remaining output.
+iteration. A client with more than `limits.MAX_PENDING_OUTPUT_BYTES` of unread output is a slow
+consumer and is disconnected. A closing connection gets a grace period to read its remaining output.
 
 A partitioned client's traffic is dropped in both directions while the connection stays open. That
 leaves a gap in the byte stream, so the connection is closed when the partition heals.
@@ -95,7 +95,7 @@ class Clients:
         transport = self._transports.get(conn)
         if transport is None or conn in self._partitioned:
             return
-        if transport.get_write_buffer_size() <= limits.PENDING_OUTPUT_BYTES:
+        if transport.get_write_buffer_size() <= limits.MAX_PENDING_OUTPUT_BYTES:
             transport.write(data)
             return
         self.slow_consumers += 1

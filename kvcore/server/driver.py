@@ -14,8 +14,8 @@ store has failed.
 
 Time comes from a monotonic clock (`SystemClock`), and the node is notified of wall-clock steps.
 Sockets are read before a due timer fires, so that a process that was paused does not mistake its
-own pause for a silent leader. Once `limits.UNSYNCED_INPUT_BYTES` of client input await an fsync,
-the driver stops reading from clients until the disk catches up (backpressure).
+own pause for a silent leader. Once `limits.MAX_UNSYNCED_INPUT_BYTES` of client input await an
+fsync, the driver stops reading from clients until the disk catches up (backpressure).
 
 A full disk is not fatal. Stores buffer the writes that do not fit and reject fsyncs, so those
 writes are not acknowledged. The node is notified of the free space and rejects requests that need
@@ -136,7 +136,7 @@ class Driver:
         self._measure_at: Nanos = 0
         self._has_custom_code = options.has_custom_code
         self._disk = SyncThread(loop, self._sync_stores, self._on_synced, self.fail)
-        self._free_bytes = limits.DISK_REPORT_MAX_BYTES
+        self._free_bytes = limits.MAX_DISK_REPORT_BYTES
         self._maintenance_timer: asyncio.TimerHandle | None = None
         self.clients = Clients(loop, self._handle_event)
         self.links: Links | None = None  # None for a standalone server
@@ -171,7 +171,7 @@ class Driver:
         A standalone server splits a large read into chunks, so that the client receives replies
         while the next chunk is processed. In a cluster, each chunk would cost a replication round.
         """
-        min_size = limits.INPUT_CHUNK_BYTES if self.links is None else len(data)
+        min_size = limits.MAX_INPUT_CHUNK_BYTES if self.links is None else len(data)
         size = max(min_size, len(data) // _MAX_CHUNKS_PER_READ, 1)
         for start in range(0, len(data), size):
             if start and not self._apply_effects():
@@ -182,7 +182,7 @@ class Driver:
         if self.clients.on_client_data(conn, data):
             self._unsynced_bytes += len(data)
             self._client_bytes[conn] = self._client_bytes.get(conn, 0) + len(data)
-            if self._client_bytes[conn] >= limits.INPUT_PER_ITERATION_BYTES:
+            if self._client_bytes[conn] >= limits.MAX_INPUT_PER_ITERATION_BYTES:
                 self.clients.pause(conn)  # keep one busy client from starving the others
 
     def on_client_closed(self, conn: int, reason: str) -> None:
@@ -201,7 +201,10 @@ class Driver:
         """Pass data from a peer to the node."""
         self._handle_event(PeerData(peer, data))
         self._peer_bytes[peer] = self._peer_bytes.get(peer, 0) + len(data)
-        if self._peer_bytes[peer] >= limits.INPUT_PER_ITERATION_BYTES and self.links is not None:
+        if (
+            self._peer_bytes[peer] >= limits.MAX_INPUT_PER_ITERATION_BYTES
+            and self.links is not None
+        ):
             self.links.set_paused(peer, paused=True)
 
     def on_peer_behind(self, peer: str, *, is_behind: bool) -> None:
@@ -329,7 +332,7 @@ class Driver:
             self._timer = None
         self._timer_at = deadline
         if deadline is not None:
-            delay = min(max(0, deadline - self._clock()), limits.TIMER_MAX_NS) / SECOND_NS
+            delay = min(max(0, deadline - self._clock()), limits.MAX_TIMER_NS) / SECOND_NS
             self._timer = self._loop.call_later(delay, self._on_timer)
 
     def _on_timer(self) -> None:
@@ -429,14 +432,14 @@ class Driver:
     def _update_backpressure(self) -> None:
         """Resume throttled connections, but pause all clients while the disk is lagging."""
         for peer, size in self._peer_bytes.items():
-            if size >= limits.INPUT_PER_ITERATION_BYTES and self.links is not None:
+            if size >= limits.MAX_INPUT_PER_ITERATION_BYTES and self.links is not None:
                 self.links.set_paused(peer, paused=False)
         self._peer_bytes.clear()
         if not self._disk.busy:
             self._unsynced_bytes = 0
-        self.clients.set_paused(paused=self._unsynced_bytes > limits.UNSYNCED_INPUT_BYTES)
+        self.clients.set_paused(paused=self._unsynced_bytes > limits.MAX_UNSYNCED_INPUT_BYTES)
         for conn, size in self._client_bytes.items():
-            if size >= limits.INPUT_PER_ITERATION_BYTES:
+            if size >= limits.MAX_INPUT_PER_ITERATION_BYTES:
                 self.clients.resume(conn)
         self._client_bytes.clear()
 

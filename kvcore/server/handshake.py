@@ -140,7 +140,7 @@ class Handshake:
         self._buffer += data
         while not self.is_done:
             line, end, rest = self._buffer.partition(b"\n")
-            if len(line) > limits.PEER_LINE_BYTES:
+            if len(line) > limits.MAX_PEER_LINE_BYTES:
                 raise HandshakeError("version", "handshake line is too long")
             if not end:
                 return reply

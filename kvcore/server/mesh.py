@@ -208,7 +208,7 @@ class Mesh:
         # Register the link only now: a failed TLS handshake triggers no callback, so its entry
         # would never be removed.
         self._unauthenticated[link.number] = link
-        if link.route is None and len(self._unauthenticated) > limits.PEER_UNAUTHENTICATED_COUNT:
+        if link.route is None and len(self._unauthenticated) > limits.MAX_UNAUTHENTICATED_PEERS:
             raise HandshakeError("crowd", "too many unauthenticated route connections")
         introduction = Introduction(
             self._settings.name,
@@ -273,9 +273,9 @@ class Mesh:
                 route = read_route(address, "a peer's address")
             except ClusterError:
                 continue
-            max_dials = len(self._settings.routes) + limits.PEER_ADDRESSES_COUNT
+            max_dials = len(self._settings.routes) + limits.MAX_PEER_ADDRESSES
             if len(self._dials) < max_dials and self._names.get(route.address) != self._server:
-                self._dial(route, max_failures=limits.PEER_GOSSIP_TRIES_COUNT)
+                self._dial(route, max_failures=limits.MAX_PEER_GOSSIP_TRIES)
 
     def on_link_lost(self, link: PeerLink, reason: str) -> None:
         """Remove and log a link that closed or failed its handshake."""
@@ -347,7 +347,7 @@ class Mesh:
         key = (link.remote[0], code)
         if now - self._rejection_times.get(key, -_REJECTION_LOG_S) < _REJECTION_LOG_S:
             return
-        if len(self._rejection_times) > limits.PEER_UNAUTHENTICATED_COUNT:
+        if len(self._rejection_times) > limits.MAX_UNAUTHENTICATED_PEERS:
             self._rejection_times.clear()
         self._rejection_times[key] = now
         name = f" {link.claimed_peer.server!r}" if link.claimed_peer is not None else ""
@@ -379,7 +379,7 @@ class Mesh:
             if link is not None:
                 await asyncio.shield(link.closed)
                 uptime = asyncio.get_running_loop().time() - link.established_at
-                failures = 0 if uptime > limits.PEER_REDIAL_MAX_NS / SECOND_NS else failures + 1
+                failures = 0 if uptime > limits.MAX_PEER_REDIAL_NS / SECOND_NS else failures + 1
                 await asyncio.sleep(self._compute_backoff(failures))
                 continue
             while self._names.get(route.address) in self._partitioned:
@@ -396,7 +396,7 @@ class Mesh:
 
     def _compute_backoff(self, failures: int) -> float:
         """Return the redial delay in seconds, using exponential backoff with jitter."""
-        longest = min(limits.PEER_REDIAL_MIN_NS << min(failures, 20), limits.PEER_REDIAL_MAX_NS)
+        longest = min(limits.MIN_PEER_REDIAL_NS << min(failures, 20), limits.MAX_PEER_REDIAL_NS)
         return self._rng.uniform(0.5, 1.0) * longest / SECOND_NS
 
     async def _connect_once(self, route: RouteAddress, attempt: int) -> str:

@@ -180,7 +180,7 @@ class MonitoringConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         timeout = limits.HTTP_TIMEOUT_NS / SECOND_NS
         self._timer = self._loop.call_later(timeout, self._transport.abort)
-        is_full = len(self._monitoring.connections) >= limits.HTTP_CONNECTIONS_COUNT
+        is_full = len(self._monitoring.connections) >= limits.MAX_HTTP_CONNECTIONS
         self._monitoring.connections[self] = None
         if is_full:
             self._reject(HttpRequestError(503, "too many connections"))
@@ -191,8 +191,8 @@ class MonitoringConnection(asyncio.Protocol):
             return
         self._head += data
         head, end, _ = self._head.partition(b"\r\n\r\n")
-        if len(head) > limits.HTTP_HEAD_BYTES:
-            is_line = b"\r\n" not in head[: limits.HTTP_HEAD_BYTES]
+        if len(head) > limits.MAX_HTTP_HEAD_BYTES:
+            is_line = b"\r\n" not in head[: limits.MAX_HTTP_HEAD_BYTES]
             part, status = ("request line", 414) if is_line else ("header", 431)
             self._reject(HttpRequestError(status, f"{part} too long"))
         elif end:

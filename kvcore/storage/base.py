@@ -71,7 +71,7 @@ class Storage(Reader, Protocol):
         """Return once everything written before the call is durable."""
 
     def available_bytes(self) -> int:
-        """Return the bytes available for client data, at most `limits.DISK_REPORT_MAX_BYTES`.
+        """Return the bytes available for client data, at most `limits.MAX_DISK_REPORT_BYTES`.
 
         Some extra space is held back for the server's own writes. A negative result means that
         writes must wait for free space.

@@ -9,7 +9,7 @@ The `file` engine also serves its reads from this class.
 
 from collections.abc import Iterator, Sequence
 
-from kvcore.limits import DISK_REPORT_MAX_BYTES, Nanos
+from kvcore.limits import MAX_DISK_REPORT_BYTES, Nanos
 from kvcore.storage.base import Batch, StorageError
 from kvcore.storage.ordered import SortedKeys
 
@@ -147,7 +147,7 @@ class MemoryStorage:
 
     def available_bytes(self) -> int:
         """Return the maximum, since memory storage uses no disk space."""
-        return DISK_REPORT_MAX_BYTES
+        return MAX_DISK_REPORT_BYTES
 
     def run_maintenance(self) -> Nanos | None:
         """Do nothing: memory storage needs no compaction."""

@@ -16,22 +16,22 @@ _SMALL_SHARE = 0.9  # of the thresholds in one run; a snapshot needs several to 
 # By name within `kvcore`. The code must look each one up when it uses it, not at import time.
 SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     # Replication and snapshots.
-    "limits.APPEND_BYTES": (1, 300),
-    "limits.APPENDS_IN_FLIGHT_COUNT": (2, 4),
-    "limits.APPLIED_PER_ITERATION_BYTES": (1, 5000),
-    "limits.HEARTBEATS_PER_FRAME_COUNT": (1, 2),
-    "limits.INSTALL_CHUNK_BYTES": (150, 500, 2000),
+    "limits.MAX_APPEND_BYTES": (1, 300),
+    "limits.MAX_APPENDS_IN_FLIGHT": (2, 4),
+    "limits.MAX_APPLIED_PER_ITERATION_BYTES": (1, 5000),
+    "limits.MAX_HEARTBEATS_PER_FRAME": (1, 2),
+    "limits.MAX_INSTALL_CHUNK_BYTES": (150, 500, 2000),
     "limits.INSTALL_STALL_NS": (0, SECOND_NS),
-    "limits.LOG_KEPT_COUNT": (2, 4, 16),
-    "limits.LOG_KEPT_MIN_BYTES": (200, 2000),
+    "limits.MAX_LOG_KEPT_ENTRIES": (2, 4, 16),
+    "limits.MIN_LOG_KEPT_BYTES": (200, 2000),
     "node.consensus.groups._EARLY_MESSAGES_COUNT": (1,),
     "node.consensus.log_store._TRIM_MIN_BYTES": (100, 1000),
     "node.consensus.log_store._TRIM_MIN_COUNT": (1, 2, 8),
     # Storage.
-    "limits.COMPACT_FLOOR_BYTES": (KIB, 4 * KIB),
+    "limits.MIN_COMPACTION_BYTES": (KIB, 4 * KIB),
     "limits.DISK_MARGIN_BYTES": (100, 2 * KIB),
     "limits.DISK_RESERVE_BYTES": (100, 2 * KIB),
-    "limits.LOG_FILE_BYTES": (600, 4 * KIB),
+    "limits.MAX_LOG_FILE_BYTES": (600, 4 * KIB),
     "node.disk_space.FULL_CLEAR_BYTES": (1, 2 * KIB),
     "node.disk_space.LOW_SPACE_BYTES": (1,),
     "storage.appendfile.COMPACTION_RATIO": (0, 1),
@@ -42,16 +42,16 @@ SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     "storage.ordered.CHUNK_KEYS": (4, 8),
     "storage.ordered._REBUILD_THRESHOLD": (2,),
     # Routing, streams and consumers.
-    "limits.DELIVERIES_PER_ITERATION_BYTES": (1, 100),
-    "limits.EXPIRED_PER_COMMAND_COUNT": (1, 2),
+    "limits.MAX_DELIVERIES_PER_ITERATION_BYTES": (1, 100),
+    "limits.MAX_EXPIRED_PER_COMMAND": (1, 2),
     "limits.FLOW_WINDOW_FIRST_BYTES": (300, 2000),
-    "limits.FLOW_WINDOW_MAX_BYTES": (2000, 8000),
-    "limits.INTEREST_CACHE_COUNT": (2,),
-    "limits.INTEREST_PER_ITERATION_COUNT": (1, 3),
-    "limits.REPLIES_PER_ITERATION_BYTES": (1, 2000),
-    "limits.REQUESTS_PER_ITERATION_COUNT": (1, 2),
-    "limits.SEARCH_SLICE_COUNT": (1, 2, 5),
-    "limits.SEARCHED_PER_ITERATION_COUNT": (1, 4),
+    "limits.MAX_FLOW_WINDOW_BYTES": (2000, 8000),
+    "limits.MAX_CACHED_SUBJECTS": (2,),
+    "limits.MAX_INTEREST_PER_ITERATION": (1, 3),
+    "limits.MAX_REPLIES_PER_ITERATION_BYTES": (1, 2000),
+    "limits.MAX_REQUESTS_PER_ITERATION": (1, 2),
+    "limits.MAX_SEARCHED_PER_STEP": (1, 2, 5),
+    "limits.MAX_SEARCHED_PER_ITERATION": (1, 4),
     "jetstream.consumer.backlog.CHUNK_LENGTH": (1, 3),
     "jetstream.consumer.backlog._SCAN_RATIO": (0, 1),
     "jetstream.consumer.backlog._SHRINK_INTERVAL": (2,),
@@ -61,10 +61,32 @@ SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     "jetstream.stream.messages._SUBJECT_SCAN_RATIO": (0, 1),
 }
 
+# A name seeds its draws. A renamed threshold uses its first name, so that each seed keeps its run.
+_SEED_NAMES = {
+    "limits.MAX_APPENDS_IN_FLIGHT": "limits.APPENDS_IN_FLIGHT_COUNT",
+    "limits.MAX_APPEND_BYTES": "limits.APPEND_BYTES",
+    "limits.MAX_APPLIED_PER_ITERATION_BYTES": "limits.APPLIED_PER_ITERATION_BYTES",
+    "limits.MAX_CACHED_SUBJECTS": "limits.INTEREST_CACHE_COUNT",
+    "limits.MAX_DELIVERIES_PER_ITERATION_BYTES": "limits.DELIVERIES_PER_ITERATION_BYTES",
+    "limits.MAX_EXPIRED_PER_COMMAND": "limits.EXPIRED_PER_COMMAND_COUNT",
+    "limits.MAX_FLOW_WINDOW_BYTES": "limits.FLOW_WINDOW_MAX_BYTES",
+    "limits.MAX_HEARTBEATS_PER_FRAME": "limits.HEARTBEATS_PER_FRAME_COUNT",
+    "limits.MAX_INSTALL_CHUNK_BYTES": "limits.INSTALL_CHUNK_BYTES",
+    "limits.MAX_INTEREST_PER_ITERATION": "limits.INTEREST_PER_ITERATION_COUNT",
+    "limits.MAX_LOG_FILE_BYTES": "limits.LOG_FILE_BYTES",
+    "limits.MAX_LOG_KEPT_ENTRIES": "limits.LOG_KEPT_COUNT",
+    "limits.MAX_REPLIES_PER_ITERATION_BYTES": "limits.REPLIES_PER_ITERATION_BYTES",
+    "limits.MAX_REQUESTS_PER_ITERATION": "limits.REQUESTS_PER_ITERATION_COUNT",
+    "limits.MAX_SEARCHED_PER_ITERATION": "limits.SEARCHED_PER_ITERATION_COUNT",
+    "limits.MAX_SEARCHED_PER_STEP": "limits.SEARCH_SLICE_COUNT",
+    "limits.MIN_COMPACTION_BYTES": "limits.COMPACT_FLOOR_BYTES",
+    "limits.MIN_LOG_KEPT_BYTES": "limits.LOG_KEPT_MIN_BYTES",
+}
+
 
 def draw_thresholds(seed: int) -> dict[str, int]:
     """Draw small values for most thresholds. Adding a threshold changes no other draw."""
-    rngs = {name: Random(f"{name} {seed}") for name in SMALL_VALUES}
+    rngs = {name: Random(f"{_SEED_NAMES.get(name, name)} {seed}") for name in SMALL_VALUES}
     return {
         name: rng.choice(SMALL_VALUES[name])
         for name, rng in rngs.items()

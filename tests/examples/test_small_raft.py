@@ -85,9 +85,9 @@ class MatchesReplies(RaftResendsUnacked):
 )
 @pytest.mark.parametrize(("count", "size"), [(60, 30_000), (1200, 100)])
 def test_follower_catches_up_from_large_backlog(monkeypatch, consensus, count, size):
-    monkeypatch.setattr(limits, "APPEND_BYTES", 20_000)
-    monkeypatch.setattr(limits, "PEER_FRAME_BYTES", 80_000)
-    monkeypatch.setattr(limits, "PEER_PENDING_BYTES", 120_000)
+    monkeypatch.setattr(limits, "MAX_APPEND_BYTES", 20_000)
+    monkeypatch.setattr(limits, "MAX_PEER_FRAME_BYTES", 80_000)
+    monkeypatch.setattr(limits, "MAX_PEER_PENDING_BYTES", 120_000)
     servers = ClusterHarness(3, consensus=consensus)
     servers.create("b")
     leader, behind = servers.leader("b"), servers.follower("b")

@@ -118,7 +118,7 @@ def test_stream_info_shows_counts_of_subjects_only_when_asked(api):
     assert plain["cluster"] == {"leader": "n1"}
     assert "subjects" not in plain["state"]
     asked = api.ask("STREAM.INFO.KV_A", {"offset": 0, "subjects_filter": ">"})
-    assert [asked[k] for k in ("total", "offset", "limit")] == [2, 0, limits.SUBJECTS_PAGE_COUNT]
+    assert [asked[k] for k in ("total", "offset", "limit")] == [2, 0, limits.MAX_SUBJECTS_PER_PAGE]
     assert asked["state"]["subjects"] == {"$KV.A.a": 2, "$KV.A.b": 1}
     rest = api.ask("STREAM.INFO.KV_A", {"offset": 1, "subjects_filter": "$KV.A.*"})
     assert rest["state"]["subjects"] == {"$KV.A.b": 1}
@@ -486,7 +486,7 @@ def test_request_without_reply_subject_runs_without_response(api):
 
 
 def test_stream_names_are_paginated(api, monkeypatch):
-    monkeypatch.setattr(limits, "NAMES_PAGE_COUNT", 2)
+    monkeypatch.setattr(limits, "MAX_NAMES_PER_PAGE", 2)
     api.make("KV_B")
     api.make("KV_C")
     pages = [api.ask("STREAM.NAMES", {"offset": offset})["streams"] for offset in (0, 2)]
@@ -494,7 +494,7 @@ def test_stream_names_are_paginated(api, monkeypatch):
 
 
 def test_consumer_list_is_paginated(api, monkeypatch):
-    monkeypatch.setattr(limits, "LIST_PAGE_COUNT", 2)
+    monkeypatch.setattr(limits, "MAX_INFOS_PER_PAGE", 2)
     for name in "abc":
         api.watch(name, "KV_A")
     pages = [api.ask("CONSUMER.LIST.KV_A", {"offset": offset})["consumers"] for offset in (0, 2)]

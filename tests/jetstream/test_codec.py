@@ -131,7 +131,7 @@ def test_every_command_that_the_api_proposes_round_trips(integer, json_text, tok
 def test_publish_with_a_subject_too_long_to_store_is_rejected():
     api = ApiHarness()
     api.make("KV_b")
-    assert not api.put("é" * (limits.SUBJECT_BYTES // 2))
+    assert not api.put("é" * (limits.MAX_SUBJECT_BYTES // 2))
     assert api.put("k") == 1
 
 

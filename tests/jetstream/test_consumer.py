@@ -471,7 +471,7 @@ def test_consumers_share_the_message_budget_of_a_poll(api):
 
 @pytest.mark.parametrize("ack_policy", ["none", "explicit"])
 def test_poll_stops_at_byte_budget(api, monkeypatch, ack_policy):
-    monkeypatch.setattr(limits, "DELIVERIES_PER_ITERATION_BYTES", 200)
+    monkeypatch.setattr(limits, "MAX_DELIVERIES_PER_ITERATION_BYTES", 200)
     for key in "abcd":
         api.put(key, bytes(100))
     for name in ("c1", "c2"):

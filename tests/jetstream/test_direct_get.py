@@ -158,7 +158,7 @@ def test_direct_get_is_silent_without_a_reply_or_where_it_is_not_allowed(api):
 
 def test_multi_last_of_more_subjects_than_allowed_is_413(api):
     api.make("M", subjects=["m.>"])
-    for n in range(limits.BATCH_GET_COUNT + 1):
+    for n in range(limits.MAX_BATCH_GET_MESSAGES + 1):
         api.commit("M", Publish(f"m.{n}", "", None, b"", api.now))
     (answer,) = api.send("$JS.API.DIRECT.GET.M", {"multi_last": ["m.>"]})
     assert answer.header == b"NATS/1.0 413 Too Many Results\r\n\r\n"
@@ -166,7 +166,7 @@ def test_multi_last_of_more_subjects_than_allowed_is_413(api):
 
 def test_incremental_multi_last_includes_concurrent_writes(api):
     stream = api.make("M", subjects=["m.>"], max_msgs_per_subject=1)
-    for n in range(limits.SEARCH_SLICE_COUNT + 1):
+    for n in range(limits.MAX_SEARCHED_PER_STEP + 1):
         api.commit("M", Publish(f"m.{n % 5000}.{n % 1000}", "", None, b"", api.now))
     asked = {"multi_last": [f"m.*.{n}" for n in range(200)]}
     (action,) = api.core.handle("$JS.API.DIRECT.GET.M", "r", json.dumps(asked).encode(), api.now)
@@ -183,7 +183,7 @@ def test_incremental_multi_last_includes_concurrent_writes(api):
 
 
 def test_multi_last_rejects_too_many_patterns(api):
-    many = [f"*.{n}" for n in range(limits.PATTERNS_COUNT + 1)]
+    many = [f"*.{n}" for n in range(limits.MAX_PATTERNS + 1)]
     assert direct(api, {"multi_last": many}) == ["408 Bad Request"]
     assert direct(api, {"multi_last": many[1:]}) == ["5:1:0", "6:0:5", "204 EOB 0 6 6"]
     literals = [f"d.{n}" for n in range(1000)]
@@ -202,12 +202,12 @@ def test_batch_is_read_lazily(api):
 
 
 def test_batch_spans_search_slices(api, monkeypatch):
-    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", 2)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_STEP", 2)
     assert direct(api, {"seq": 1, "batch": 3}) == ["1:4:0", "3:3:1", "4:2:3", "204 EOB 2 4"]
 
 
 def test_batch_without_max_bytes_stops_at_output_limit(api, monkeypatch):
-    monkeypatch.setattr(limits, "PENDING_OUTPUT_BYTES", 10)
+    monkeypatch.setattr(limits, "MAX_PENDING_OUTPUT_BYTES", 10)
     assert direct(api, {"seq": 4, "batch": 3}) == ["4:2:0", "5:1:4", "204 EOB 1 5"]
 
 

@@ -117,7 +117,7 @@ def test_indexes_share_subject_string():
 
 @pytest.fixture
 def small_slices(monkeypatch):
-    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", 2)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_STEP", 2)
 
 
 @settings(max_examples=100, suppress_health_check=list(HealthCheck))

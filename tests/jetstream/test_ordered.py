@@ -127,7 +127,7 @@ def test_reconnect_after_a_restart_cannot_hide_a_gap(api):
 @pytest.mark.parametrize("pattern", ["$KV.b.*.w{}", "$KV.b.*.w0", "$KV.b.old.>", "$KV.b.>"])
 def test_failover_scans_the_keys_once_for_all_watches(api, pattern, monkeypatch):
     monkeypatch.setattr(shared_search, "_FEW_SUBJECTS_COUNT", 10)
-    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", 100)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_STEP", 100)
     watch_count, key_count = 30, 1000
     filters = [pattern.format(number) for number in range(watch_count)]
     for number in range(key_count):
@@ -149,7 +149,7 @@ def test_failover_scans_the_keys_once_for_all_watches(api, pattern, monkeypatch)
 @pytest.mark.parametrize("seed", seeds(5, soak=200))
 def test_shared_search_agrees_with_a_plain_search_during_writes(api, seed, monkeypatch):
     monkeypatch.setattr(shared_search, "_FEW_SUBJECTS_COUNT", 2)
-    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", 4)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_STEP", 4)
     rng, messages = Random(seed), api.streams["KV_b"].messages
     patterns = [f"$KV.b.{keys}" for keys in ("*.0", "*.1", "0.*", "1.>", "2.2", ">", "*.none")]
     search = SharedSearch(messages, lambda: patterns[:-2])

@@ -101,7 +101,7 @@ def test_pull_is_dropped_after_long_disconnect(api):
 
 
 def test_only_the_newest_disconnected_pulls_are_kept(api, monkeypatch):
-    monkeypatch.setattr("kvcore.limits.PULLS_WAITING_COUNT", 2)
+    monkeypatch.setattr("kvcore.limits.DEFAULT_MAX_WAITING_PULLS", 2)
     api.durable("e")
     inboxes = ["_I.1", "_I.2", "_I.3"]
     for inbox in inboxes:

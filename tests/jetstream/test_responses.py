@@ -6,7 +6,7 @@ from kvcore.jetstream import documents
 from kvcore.jetstream.errors import ConfigError
 from kvcore.jetstream.go_format import NEVER, parse_rfc3339, rfc3339
 from kvcore.jetstream.stream.consumer_config import ConsumerConfig, decode
-from kvcore.limits import JSON_DEPTH_COUNT, SECOND_NS
+from kvcore.limits import MAX_JSON_DEPTH, SECOND_NS
 from tests.support.api_harness import START
 
 
@@ -46,7 +46,7 @@ def test_parses_rfc3339_in_any_time_zone(text, time):
 
 
 def test_nesting_is_bounded():
-    deep = JSON_DEPTH_COUNT
+    deep = MAX_JSON_DEPTH
     assert documents.read(b"[" * deep + b"]" * deep) is not None
     with pytest.raises(ConfigError):
         documents.read(b"[" * (deep + 1) + b"]" * (deep + 1))

@@ -77,11 +77,11 @@ def test_removing_last_subscriber_prunes_tree() -> None:
 
 def test_cache_is_bounded() -> None:
     tree = interest(FakeSubscriber("a.*"))
-    for number in range(limits.INTEREST_CACHE_COUNT + 10):
+    for number in range(limits.MAX_CACHED_SUBJECTS + 10):
         assert tree.match(f"a.{number}")
-    for number in range(limits.INTEREST_CACHE_COUNT + 10):
+    for number in range(limits.MAX_CACHED_SUBJECTS + 10):
         assert tree.match(f"a.{number}.x") == tree.match(f"b.{number}.x")
-    assert len(tree._cache) + len(tree._by_stem) <= limits.INTEREST_CACHE_COUNT
+    assert len(tree._cache) + len(tree._by_stem) <= limits.MAX_CACHED_SUBJECTS
 
 
 def test_subjects_differing_in_unsubscribed_last_token_share_cache_entry() -> None:

@@ -103,15 +103,15 @@ def test_unlimited_response_permission_allows_many_replies() -> None:
 
 def test_permission_caches_are_bounded() -> None:
     checker = make_checker(Rule(()), Rule(None, ("x",)), Responses(-1, -1))
-    for number in range(3 * limits.RESPONSES_COUNT):
+    for number in range(3 * limits.MAX_RESPONSES):
         checker.allow_reply(f"r{number}")
     for number in range(1000):
         checker.may_publish(f"p{number}")
         checker.may_receive(f"h{number}", "")
-    assert len(checker._replies) <= limits.RESPONSES_COUNT
-    assert len(checker._may_publish) <= limits.PERMISSION_CACHE_COUNT
-    assert len(checker._may_receive) <= limits.PERMISSION_CACHE_COUNT
-    assert checker.may_publish(f"r{3 * limits.RESPONSES_COUNT - 1}"), "the newest are kept"
+    assert len(checker._replies) <= limits.MAX_RESPONSES
+    assert len(checker._may_publish) <= limits.MAX_CACHED_PERMISSIONS
+    assert len(checker._may_receive) <= limits.MAX_CACHED_PERMISSIONS
+    assert checker.may_publish(f"r{3 * limits.MAX_RESPONSES - 1}"), "the newest are kept"
 
 
 @pytest.mark.parametrize(

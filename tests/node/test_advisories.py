@@ -77,12 +77,12 @@ def test_audit_truncates_long_request(server):
     body = b'{"name":"' + b"x" * 200_000 + b'"}'
     server.publish("$JS.API.STREAM.CREATE.KV_b", body, "_I.a")
     (audit,) = received_events(server)
-    assert audit["request"].endswith(f"… {len(body) - limits.AUDIT_TEXT_BYTES} bytes more")
-    assert len(audit["request"]) < limits.AUDIT_TEXT_BYTES + 50
+    assert audit["request"].endswith(f"… {len(body) - limits.MAX_AUDIT_TEXT_BYTES} bytes more")
+    assert len(audit["request"]) < limits.MAX_AUDIT_TEXT_BYTES + 50
 
 
 def test_pending_audits_are_bounded(server, monkeypatch):
-    monkeypatch.setattr("kvcore.node.advisories.AUDITS_WAITING_COUNT", 3)
+    monkeypatch.setattr("kvcore.node.advisories.MAX_WAITING_AUDITS", 3)
     listen(server)
     for at in range(5):
         body = json.dumps(bucket_config(str(at))).encode()

@@ -241,7 +241,7 @@ def test_one_password_check_per_iteration_keeps_other_clients_served(no_auth_use
 
 def test_input_buffered_for_pending_logins_is_bounded(monkeypatch):
     login = b'CONNECT {"user":"u","pass":"bad"}\r\n'
-    monkeypatch.setattr(limits, "LOGINS_WAITING_BYTES", 2 * len(login))
+    monkeypatch.setattr(limits, "MAX_WAITING_LOGINS_BYTES", 2 * len(login))
     harness = BrokerHarness(users=(User("u", "good"),), check_secret=lambda *_: False)
     for conn in range(1, 6):
         harness.connect(conn, b"")
@@ -255,7 +255,7 @@ def test_input_buffered_for_pending_logins_is_bounded(monkeypatch):
 def test_time_in_the_login_queue_does_not_count_against_the_timeout(
     monkeypatch, overdue_count, reply
 ):
-    monkeypatch.setattr(limits, "LOGINS_OVERDUE_COUNT", overdue_count)
+    monkeypatch.setattr(limits, "MAX_OVERDUE_LOGINS", overdue_count)
     harness = BrokerHarness(users=(User("u", "good"),))
     bad = b'CONNECT {"user":"u","pass":"bad"}\r\n'
     good = b'CONNECT {"user":"u","pass":"good"}\r\nPING\r\n'

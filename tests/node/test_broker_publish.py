@@ -410,7 +410,7 @@ def test_batch_counts_toward_later_unsub_max() -> None:
 def test_batch_over_pending_limit_closes_slow_consumer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(limits, "PENDING_OUTPUT_BYTES", 30)
+    monkeypatch.setattr(limits, "MAX_PENDING_OUTPUT_BYTES", 30)
     harness = BrokerHarness()
     harness.connect(1, FULL + b"SUB a 1\r\n")
     harness.broker.deliver(_BATCH)

@@ -154,7 +154,7 @@ def test_stream_has_1000_consumers_unless_configured(server, max_consumers, expe
 def test_log_from_before_the_default_limit_keeps_its_consumers(server, monkeypatch):
     request_consumers(server, 5)
     assert not server.node.streams["KV_b"].consumers, "they exist only in the log"
-    monkeypatch.setattr(limits, "DEFAULT_CONSUMERS_COUNT", 3)
+    monkeypatch.setattr(limits, "DEFAULT_MAX_CONSUMERS", 3)
     restarted = NodeHarness(server.stores)
     restarted.sync()
     restarted.client()

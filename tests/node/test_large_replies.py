@@ -16,8 +16,8 @@ NAMES = ("$JS.API.STREAM.NAMES", b"")
 
 @pytest.fixture
 def servers(monkeypatch):
-    monkeypatch.setattr(limits, "PEER_PENDING_BYTES", limits.MIB)
-    monkeypatch.setattr(limits, "DELIVERIES_PER_ITERATION_BYTES", 64 * limits.KIB)
+    monkeypatch.setattr(limits, "MAX_PEER_PENDING_BYTES", limits.MIB)
+    monkeypatch.setattr(limits, "MAX_DELIVERIES_PER_ITERATION_BYTES", 64 * limits.KIB)
     cluster = ClusterHarness(3)
     cluster.create("b")
     conn = cluster.client(cluster.leader("b"))
@@ -48,7 +48,7 @@ def test_many_large_gets_do_not_drop_peer_link(servers, get_request):
 
 @pytest.mark.parametrize("api_request", [DIRECT, INFO])
 def test_queued_requests_are_bounded(servers, monkeypatch, api_request):
-    monkeypatch.setattr(limits, "READS_WAITING_BYTES", 20 * limits.READ_OVERHEAD_BYTES)
+    monkeypatch.setattr(limits, "MAX_WAITING_READS_BYTES", 20 * limits.READ_OVERHEAD_BYTES)
     leader = servers.leader("b")
     conn = flood(servers, leader, api_request, 40)
     servers.wait(1)
@@ -58,7 +58,7 @@ def test_queued_requests_are_bounded(servers, monkeypatch, api_request):
 
 @pytest.mark.parametrize(
     ("limit", "value", "counts"),
-    [("REQUESTS_PER_ITERATION_COUNT", 2, [2, 2, 1]), ("REPLIES_PER_ITERATION_BYTES", 1, [1] * 5)],
+    [("MAX_REQUESTS_PER_ITERATION", 2, [2, 2, 1]), ("MAX_REPLIES_PER_ITERATION_BYTES", 1, [1] * 5)],
 )
 def test_iteration_executes_limited_requests(servers, monkeypatch, limit, value, counts):
     monkeypatch.setattr(limits, limit, value)
@@ -79,7 +79,7 @@ def test_iteration_executes_limited_requests(servers, monkeypatch, limit, value,
     ],
 )
 def test_each_queued_request_gets_one_reply_after_change(servers, monkeypatch, api_request, change):
-    monkeypatch.setattr(limits, "REQUESTS_PER_ITERATION_COUNT", 1)
+    monkeypatch.setattr(limits, "MAX_REQUESTS_PER_ITERATION", 1)
     leader = servers.leader("b") if api_request is INFO else servers.meta_leader()
     conn = flood(servers, leader, api_request, 50, after=f"PUB $JS.API.{change} 0\r\n\r\n".encode())
     servers.wait(2)
@@ -89,7 +89,7 @@ def test_each_queued_request_gets_one_reply_after_change(servers, monkeypatch, a
 
 
 def test_requests_queued_during_creation_are_not_rejected(servers, monkeypatch):
-    monkeypatch.setattr(limits, "REQUESTS_PER_ITERATION_COUNT", 1)
+    monkeypatch.setattr(limits, "MAX_REQUESTS_PER_ITERATION", 1)
     create = b"PUB $JS.API.STREAM.CREATE.S 29\r\n" + b'{"name":"S","num_replicas":3}\r\n'
     conn = flood(servers, servers.meta_leader(), ("$JS.API.STREAM.INFO.S", b""), 50, after=create)
     servers.wait(2)

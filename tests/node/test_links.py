@@ -76,7 +76,7 @@ def test_fragmented_frames_arrive_in_order(seed):
 
 
 def test_oversized_frame_is_dropped_without_closing_link(monkeypatch):
-    monkeypatch.setattr(limits, "PEER_FRAME_BYTES", 1000)
+    monkeypatch.setattr(limits, "MAX_PEER_FRAME_BYTES", 1000)
     servers = RouteHarness("a", "b")
     received, peers = [], servers.nodes["a"].routes
     servers.nodes["b"].on_frame = lambda *args: received.append(args)
@@ -122,7 +122,7 @@ def test_message_reaches_the_subscribers_of_all_servers_once(seed):
 
 
 def test_subscriptions_are_capped_by_peer_interest_limit(monkeypatch):
-    monkeypatch.setattr(limits, "PEER_INTEREST_COUNT", 100)
+    monkeypatch.setattr(limits, "MAX_PEER_INTEREST", 100)
     monkeypatch.setattr(limits, "RESERVED_INTEREST_COUNT", 50)
     servers = RouteHarness("a", "b")
     greedy, other = servers.client("a"), servers.client("b")

@@ -150,7 +150,7 @@ def test_watch_interest_is_matched_per_iteration_not_per_message(large_bucket, m
     monkeypatch.setattr(Interest, "match", counted)
     output = watch(large_bucket, "all", "$KV.b.>")
     assert output.count(b"MSG $KV.b.") == KEYS
-    iterations = KEYS // limits.DELIVERIES_PER_ITERATION_COUNT
+    iterations = KEYS // limits.MAX_DELIVERIES_PER_ITERATION
     assert asked.count("_I.all") <= 2 * iterations + 2, "whether to deliver, and to whom"
 
 
@@ -193,8 +193,8 @@ def test_updates_only_watch_and_subject_counts_do_not_scan_storage(large_bucket)
 def searching_server(monkeypatch):
     """A server on which a watch of the whole bucket has begun to search, in small steps."""
     server = server_with_keys(SEARCHED)
-    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", 100)
-    monkeypatch.setattr(limits, "SEARCHED_PER_ITERATION_COUNT", 100)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_STEP", 100)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_ITERATION", 100)
     config = {
         "name": "slow",
         "deliver_subject": "_I.slow",
@@ -236,7 +236,7 @@ def test_large_watch_does_not_delay_pong():
         server.iterate(TimerFired(), ClientData(1, b"PING\r\n"))
         output = server.take_output()
         assert output.startswith(b"PONG\r\n")
-        assert output.count(b"MSG $KV.b.") == limits.DELIVERIES_PER_ITERATION_COUNT
+        assert output.count(b"MSG $KV.b.") == limits.MAX_DELIVERIES_PER_ITERATION
 
 
 def test_pending_count_is_exact_despite_writes_during_search(searching_server):
@@ -286,8 +286,8 @@ def test_listing_work_per_iteration_is_bounded(searching_server):
         server.iterate(TimerFired())
         most_looked = max(most_looked, stream.messages.scanned_count - looked)
         most_read = max(most_read, server.stores["memory"].reads - read)
-    assert 0 < most_looked <= limits.SEARCHED_PER_ITERATION_COUNT
-    assert 0 < most_read <= limits.DELIVERIES_PER_ITERATION_COUNT
+    assert 0 < most_looked <= limits.MAX_SEARCHED_PER_ITERATION
+    assert 0 < most_read <= limits.MAX_DELIVERIES_PER_ITERATION
     assert server.take_output().count(b"MSG $KV.b.") == SEARCHED
 
 
@@ -302,7 +302,7 @@ def test_listing_work_per_iteration_is_bounded(searching_server):
 )
 def test_incremental_subject_page_equals_single_step_page(monkeypatch, asked, offset, page):
     server = server_with_keys(3_000)
-    monkeypatch.setattr(limits, "SUBJECTS_PAGE_COUNT", page)
+    monkeypatch.setattr(limits, "MAX_SUBJECTS_PER_PAGE", page)
 
     def info():
         server.take_output()
@@ -317,7 +317,7 @@ def test_incremental_subject_page_equals_single_step_page(monkeypatch, asked, of
 
     short, iterations = info()
     assert iterations <= 1
-    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", 70)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_STEP", 70)
     long, iterations = info()
     assert iterations >= 1_000 / 70
     assert long == short
@@ -326,8 +326,8 @@ def test_incremental_subject_page_equals_single_step_page(monkeypatch, asked, of
 
 @pytest.mark.parametrize("step", [70, 5_000])
 def test_subject_page_size_is_bounded(monkeypatch, step):
-    monkeypatch.setattr(limits, "SUBJECTS_PAGE_BYTES", 10_000)
-    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", step)
+    monkeypatch.setattr(limits, "MAX_SUBJECTS_PAGE_BYTES", 10_000)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_STEP", step)
     server = server_with_keys(1_500)
     found, limit = [], 0
     while len(found) < 1_500:
@@ -364,8 +364,8 @@ def test_mass_expiry_runs_in_batches(storage):
 
 
 def test_consumer_list_does_not_block_on_running_searches(monkeypatch):
-    monkeypatch.setattr(limits, "SEARCH_SLICE_COUNT", 10)
-    monkeypatch.setattr(limits, "SEARCHED_PER_ITERATION_COUNT", 10)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_STEP", 10)
+    monkeypatch.setattr(limits, "MAX_SEARCHED_PER_ITERATION", 10)
     server = server_with_keys(2000)
     for number in range(20):
         config = {"name": f"w{number}", "deliver_subject": f"_I.{number}"}

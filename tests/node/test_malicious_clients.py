@@ -163,7 +163,7 @@ def test_rejects_deep_json_with_unterminated_string(server):
     assert b"nested deeper than 32" in server.take_output()
 
 
-@pytest.mark.parametrize("bound", ["QUEUED_BATCHES_COUNT", "QUEUED_BATCHES_BYTES"])
+@pytest.mark.parametrize("bound", ["MAX_QUEUED_BATCHES", "MAX_QUEUED_BATCHES_BYTES"])
 def test_batch_get_queue_is_bounded(server, monkeypatch, bound):
     monkeypatch.setattr(limits, bound, 100)
     create_stream(server, "A", allow_direct=True)

@@ -173,7 +173,7 @@ def test_clients_only_message_skips_internal_subscriptions():
 
 
 def test_exceeding_interest_limit_drops_link_and_interest(monkeypatch):
-    monkeypatch.setattr(limits, "PEER_INTEREST_COUNT", 100)
+    monkeypatch.setattr(limits, "MAX_PEER_INTEREST", 100)
     victim = Victim()
     wants = [
         encode_frame(

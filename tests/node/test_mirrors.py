@@ -249,7 +249,7 @@ def test_mirror_catches_up_in_batches(server):
 
 
 def test_mirror_copies_messages_beyond_the_byte_limit_of_a_batch(server, monkeypatch):
-    monkeypatch.setattr(sources, "COPIES_PER_ITERATION_BYTES", 100)
+    monkeypatch.setattr(sources, "MAX_COPIES_PER_ITERATION_BYTES", 100)
     for size in (60, 60, 200, 60):
         server.put("o.a", bytes(size))
     server.make("M", mirror={"name": "O"})
@@ -259,7 +259,7 @@ def test_mirror_copies_messages_beyond_the_byte_limit_of_a_batch(server, monkeyp
 
 
 def test_mirror_keeps_scanning_after_a_batch_without_matches(server, monkeypatch):
-    monkeypatch.setattr(sources, "COPY_SCAN_COUNT", 2)
+    monkeypatch.setattr(sources, "MAX_COPY_SCAN_SEQUENCES", 2)
     for key in "aaaaaaab":
         server.put(f"o.{key}")
     server.make("M", mirror={"name": "O", "filter_subject": "o.b"})
@@ -267,7 +267,7 @@ def test_mirror_keeps_scanning_after_a_batch_without_matches(server, monkeypatch
 
 
 def test_batch_from_large_origin_is_bounded_and_estimates_lag(server, monkeypatch):
-    monkeypatch.setattr(sources, "COPY_SCAN_COUNT", 2)
+    monkeypatch.setattr(sources, "MAX_COPY_SCAN_SEQUENCES", 2)
     for key in "abxxxxc":
         server.put(f"o.{key}")
     server.ask("STREAM.PURGE.O", {"filter": "o.x"})

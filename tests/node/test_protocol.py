@@ -127,7 +127,7 @@ def test_byte_by_byte_gives_the_same_frames():
     assert read(bytes([byte]) for byte in BYTES) == (EXAMPLES, "")
 
 
-@pytest.mark.parametrize("length", [0, limits.PEER_FRAME_BYTES + 1, 2**32 - 1])
+@pytest.mark.parametrize("length", [0, limits.MAX_PEER_FRAME_BYTES + 1, 2**32 - 1])
 def test_invalid_length_is_rejected_before_body_arrives(length):
     found, error = read([length.to_bytes(4, "big") + b"\x04"])
     assert (found, error) == ([], f"invalid frame length: {length} bytes")
@@ -143,8 +143,8 @@ def test_frame_size_limit_is_exact():
         return encode_routed(RoutedMessage("a", "a", "", None, bytes(size)))
 
     overhead = len(encode(limits.MIB)) - limits.MIB
-    largest = limits.PEER_FRAME_BYTES + 4 - overhead
-    assert len(encode(largest)) == limits.PEER_FRAME_BYTES + 4
+    largest = limits.MAX_PEER_FRAME_BYTES + 4 - overhead
+    assert len(encode(largest)) == limits.MAX_PEER_FRAME_BYTES + 4
     assert read([encode(largest)])[1] == ""
     assert [is_oversized(encode(size)) for size in (largest, largest + 1)] == [False, True]
 
@@ -199,13 +199,13 @@ def test_any_client_bytes_round_trip_in_every_name(raw):
         StreamsReply(1, {}, {"memory": 10**100}),
         CopyRequest(2, 1, Origin("", "", start_seq=-1), "", 0, 0, 1),
         CopyRequest(2, 1, Origin("", ""), "", 2**64 - 1, 0, 1),
-        CopyRequest(2, 1, Origin("", ""), "", 0, 0, limits.COPIES_PER_ITERATION_COUNT + 1),
+        CopyRequest(2, 1, Origin("", ""), "", 0, 0, limits.MAX_COPIES_PER_ITERATION + 1),
         CopyReply(2, 1, OriginBatch("", 0, 0, 0, -1, ())),
         make_copy_reply(b"short"),
         make_copy_reply(*[StoredMessage(1, "a", None, b"", 0)] * 2),
         make_copy_reply(StoredMessage(1, "a", None, b"", -1)),
         make_copy_reply(StoredMessage(1, "", None, b"", 0)),
-        make_copy_reply(StoredMessage(1, "é" * limits.SUBJECT_BYTES, None, b"", 0)),
+        make_copy_reply(StoredMessage(1, "é" * limits.MAX_SUBJECT_BYTES, None, b"", 0)),
     ],
     ids=lambda frame: type(frame).__name__,
 )

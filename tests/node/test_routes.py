@@ -298,7 +298,7 @@ def test_interest_added_before_hello_is_sent_once(seed):
 
 
 def test_interest_sync_is_batched_and_handles_concurrent_changes(monkeypatch):
-    monkeypatch.setattr(limits, "INTEREST_PER_ITERATION_COUNT", 10)
+    monkeypatch.setattr(limits, "MAX_INTEREST_PER_ITERATION", 10)
     servers = RouteHarness("a", "b", linked=False)
     subscriber, requester, publisher = servers.client("a"), servers.client("a"), servers.client("b")
     servers.send_raw(subscriber, b"".join(b"SUB x.%d %d\r\n" % (n, n) for n in range(95)))
@@ -322,7 +322,7 @@ def test_interest_sync_is_batched_and_handles_concurrent_changes(monkeypatch):
 
 
 def test_lost_peer_interest_is_disabled_immediately_and_cleared_in_batches(monkeypatch):
-    monkeypatch.setattr(limits, "INTEREST_PER_ITERATION_COUNT", 10)
+    monkeypatch.setattr(limits, "MAX_INTEREST_PER_ITERATION", 10)
     servers = RouteHarness("a", "b")
     subscriber, publisher = servers.client("b"), servers.client("a")
     lines = [b"SUB x.%d %d\r\nSUB x.> q%d %d\r\n" % (n, n, n, n + 100) for n in range(95)]
@@ -344,7 +344,7 @@ def test_lost_peer_interest_is_disabled_immediately_and_cleared_in_batches(monke
 
 
 def test_peer_over_pending_limit_is_dropped(monkeypatch):
-    monkeypatch.setattr(limits, "PEER_PENDING_BYTES", 5000)
+    monkeypatch.setattr(limits, "MAX_PEER_PENDING_BYTES", 5000)
     servers = RouteHarness("a", "b")
     subscriber, publisher = servers.client("b"), servers.client("a")
     servers.send_raw(subscriber, b"SUB x 1\r\n")
@@ -362,7 +362,7 @@ def test_routes_max_payload_intact():
     servers = RouteHarness("a", "b")
     subscriber, publisher = servers.client("b"), servers.client("a")
     servers.send_raw(subscriber, b"SUB x 1\r\n")
-    payload = bytes(limits.PAYLOAD_BYTES)
+    payload = bytes(limits.MAX_PAYLOAD_BYTES)
     servers.publish(publisher, "x", payload)
     assert servers.take_output(subscriber) == b"MSG x 1 %d\r\n%b\r\n" % (len(payload), payload)
 

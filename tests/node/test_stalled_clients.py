@@ -36,7 +36,7 @@ def stalled(servers):
 
 def test_fast_publishers_do_not_drop_peer_link(servers, monkeypatch):
     monkeypatch.setattr(limits, "PEER_BEHIND_BYTES", 10 * SIZE)
-    monkeypatch.setattr(limits, "PEER_PENDING_BYTES", 20 * SIZE)
+    monkeypatch.setattr(limits, "MAX_PEER_PENDING_BYTES", 20 * SIZE)
     sent: list[int] = []
     servers.on_iteration = lambda _name, effects: sent.append(len(effects.peers.get("b", b"")))
     publishers = [servers.client("a") for _ in range(50)]
@@ -97,7 +97,7 @@ def test_stalled_client_can_be_closed_as_slow_consumer(servers, monkeypatch):
     servers.iterate("a", PeerBehind("b", is_behind=True))
     servers.send_raw(one, message("far", 1) + message("flood") * 3)
     servers.send_raw(other, message("far", 2))
-    monkeypatch.setattr(limits, "PENDING_OUTPUT_BYTES", 2 * SIZE)
+    monkeypatch.setattr(limits, "MAX_PENDING_OUTPUT_BYTES", 2 * SIZE)
     servers.iterate("a", PeerBehind("b", is_behind=False))
     servers.settle()
     assert servers.closed == [other]

@@ -39,7 +39,7 @@ def test_lists_interior_and_trailing_deletes(server):
 
 
 def test_deleted_list_is_capped_but_count_is_exact(server, monkeypatch):
-    monkeypatch.setattr(limits, "DELETED_DETAILS_COUNT", 4)
+    monkeypatch.setattr(limits, "MAX_DELETED_DETAILS", 4)
     create_bucket(server)
     put(server, "first", *["k"] * 10)
     stream_state = state(server)
@@ -63,7 +63,7 @@ def test_huge_gap_is_handled_without_scanning(server):
         far,
     )
     assert stream_state["num_deleted"] == far - 2
-    assert stream_state["deleted"] == list(range(2, 2 + limits.DELETED_DETAILS_COUNT))
+    assert stream_state["deleted"] == list(range(2, 2 + limits.MAX_DELETED_DETAILS))
     server.request("$JS.API.STREAM.MSG.DELETE.M", {"seq": 1})
     assert state(server, "M")["first_seq"] == far
 

@@ -324,7 +324,7 @@ def test_exactly_one_concurrent_create_wins(server):
 
 @pytest.mark.slow
 def test_stream_list_pagination(server):
-    count = limits.LIST_PAGE_COUNT + 3
+    count = limits.MAX_INFOS_PER_PAGE + 3
     for at in range(count):
         requested = json.dumps({"name": f"S{at:04}", "storage": "memory", "subjects": [f"s{at}"]})
         server.publish(f"$JS.API.STREAM.CREATE.S{at:04}", requested.encode(), "")
@@ -332,7 +332,7 @@ def test_stream_list_pagination(server):
     found: list[str] = []
     while True:
         page = api(server, "STREAM.LIST", {"offset": len(found)})
-        assert (page["total"], page["limit"]) == (count + 1, limits.LIST_PAGE_COUNT)
+        assert (page["total"], page["limit"]) == (count + 1, limits.MAX_INFOS_PER_PAGE)
         found += [one["config"]["name"] for one in page["streams"]]
         if len(found) >= page["total"]:
             break
@@ -346,7 +346,7 @@ def test_subject_counts_are_opt_in_and_paginated(server, monkeypatch):
     plain = api(server, "STREAM.INFO.KV_b")
     assert (plain["total"], plain["offset"], plain["limit"]) == (0, 0, 0)
     assert "subjects" not in plain["state"]
-    monkeypatch.setattr(limits, "SUBJECTS_PAGE_COUNT", 2)
+    monkeypatch.setattr(limits, "MAX_SUBJECTS_PER_PAGE", 2)
     shown: dict[str, int] = {}
     for offset in (0, 2):
         page = api(server, "STREAM.INFO.KV_b", {"subjects_filter": ">", "offset": offset})
@@ -376,7 +376,7 @@ def test_replies_do_not_wait_for_timer(server):
 
 
 def test_large_watch_does_not_block_ping(server):
-    count = 4 * limits.DELIVERIES_PER_ITERATION_COUNT
+    count = 4 * limits.MAX_DELIVERIES_PER_ITERATION
     server.send_raw(b"".join(b"PUB $KV.b.k%d 1\r\nv\r\n" % at for at in range(count)))
     server.sync()
     watch(server)
@@ -388,7 +388,7 @@ def test_large_watch_does_not_block_ping(server):
 
 
 def test_slow_consumer_is_closed_without_affecting_others(server, monkeypatch):
-    monkeypatch.setattr(limits, "PENDING_OUTPUT_BYTES", 10_000)
+    monkeypatch.setattr(limits, "MAX_PENDING_OUTPUT_BYTES", 10_000)
     server.client(2)
     server.send_raw(b"SUB big 2\r\n", 2)
     effects = server.send_raw(

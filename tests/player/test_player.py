@@ -629,7 +629,7 @@ def test_values_follow_expiry_purge_and_bucket_deletion(replicas):
 
 
 def test_state_survives_trace_eviction(monkeypatch, run):
-    monkeypatch.setattr(limits, "TRACE_RECORDS_COUNT", 100)
+    monkeypatch.setattr(limits, "MAX_TRACE_RECORDS", 100)
     with Simulation(3, seed=7) as simulation:
         simulation.run(split(simulation))
         reader = EventReader(simulation)

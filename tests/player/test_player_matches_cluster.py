@@ -112,7 +112,7 @@ def test_player_matches_every_step_of_more_runs(name, seed):
 
 @pytest.mark.slow
 def test_player_follows_snapshot_installation(monkeypatch):
-    monkeypatch.setattr(limits, "LOG_KEPT_COUNT", 2)
+    monkeypatch.setattr(limits, "MAX_LOG_KEPT_ENTRIES", 2)
     run = check_run("3-new-disk", seed=3)
     assert any(e.kind == "InstallSnapshot" and e.group == GROUP for e in run.recording.events)
 

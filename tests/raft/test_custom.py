@@ -153,7 +153,7 @@ def test_accepts_lists_of_entries_and_copies_them(adapter):
 
 
 def test_follower_gets_one_part_of_large_message_per_iteration():
-    entries = tuple(new_entry(index, 1, bytes(limits.APPEND_BYTES)) for index in (2, 3))
+    entries = tuple(new_entry(index, 1, bytes(limits.MAX_APPEND_BYTES)) for index in (2, 3))
     limit, reply = AppendLimit(), AppendReply("n2", 1, is_success=True, index=2)
     large, part = (
         AppendEntries("n1", 1, 1, 1, entries, 3),

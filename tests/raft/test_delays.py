@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvcore.limits import ELECTION_MAX_NS, SECOND_NS
+from kvcore.limits import MAX_ELECTION_TIMEOUT_NS, SECOND_NS
 from kvcore.raft.core import Raft
 from kvcore.raft.delays import Delays
 from kvcore.raft.entry import Members
@@ -43,4 +43,4 @@ def test_rival_that_never_wins_postpones_campaign_only_once():
 def test_follower_allows_for_slow_disk_of_leader_but_not_of_other_peers(slow_server, is_extended):
     raft = make_n2(Delays(syncs={slow_server: SECOND_NS}))
     raft.step(AppendEntries("n1", 2, 1, 1), 0)
-    assert (raft.deadline() > ELECTION_MAX_NS) == is_extended
+    assert (raft.deadline() > MAX_ELECTION_TIMEOUT_NS) == is_extended

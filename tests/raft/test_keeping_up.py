@@ -114,7 +114,7 @@ def test_rejoining_server_does_not_keep_up_before_the_barrier_is_committed(group
 
 
 def test_history_forgets_old_commits():
-    history, seconds = CommitHistory(), limits.FOLLOWER_LAG_MAX_NS // limits.SECOND_NS
+    history, seconds = CommitHistory(), limits.MAX_FOLLOWER_LAG_NS // limits.SECOND_NS
     for index in range(100):
         history.record_advance(index * limits.SECOND_NS, index)
     assert history.find_commit_at(95 * limits.SECOND_NS, 100) == 96

@@ -116,7 +116,7 @@ def test_monitoring_endpoints_expose_no_secrets(tmp_path: Path) -> None:
     ("data", "status"),
     [
         (b"GET /" + b"a" * 100_000, 414),
-        (b"GET /varz?" + b"a" * limits.HTTP_HEAD_BYTES + b" HTTP/1.1\r\n\r\n", 414),
+        (b"GET /varz?" + b"a" * limits.MAX_HTTP_HEAD_BYTES + b" HTTP/1.1\r\n\r\n", 414),
         (b"GET /varz HTTP/1.1\r\n" + b"A: b\r\n" * 10_000, 431),
         (b"GET /varz HTTP/1.1\r\nHost: " + b"h" * 100_000, 431),
     ],
@@ -133,7 +133,7 @@ def test_rejects_oversized_request(run_with_monitoring, data: bytes, status: int
 
 
 def test_connection_limit_rejects_only_new_connections(run_with_monitoring, monkeypatch) -> None:
-    monkeypatch.setattr(limits, "HTTP_CONNECTIONS_COUNT", 3)
+    monkeypatch.setattr(limits, "MAX_HTTP_CONNECTIONS", 3)
 
     async def scenario(connect) -> None:
         waiting = [await connect() for _ in range(3)]

@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from kvcore.limits import DISK_REPORT_MAX_BYTES, Nanos
+from kvcore.limits import MAX_DISK_REPORT_BYTES, Nanos
 from kvcore.node.io import ClientClosed, ClientConnected, ClientData, Effects, Event, Synced
 from kvcore.storage.base import Batch, DiskFullError, StorageError
 from kvcore.storage.memory import MemoryStorage
@@ -69,7 +69,7 @@ class Disk(MemoryStorage):
         super().__init__()
         self.journal: list[str] = []
         self.fail_next = ""
-        self.free = DISK_REPORT_MAX_BYTES
+        self.free = MAX_DISK_REPORT_BYTES
 
     def write(self, batch: Batch) -> None:
         if self.fail_next == "write":

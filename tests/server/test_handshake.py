@@ -170,7 +170,7 @@ def test_rejects_malformed_introduction(line, message):
 
 def test_rejects_overlong_unterminated_line():
     listener = make_handshake("n1", is_dialer=False)
-    listener.feed(b"x" * limits.PEER_LINE_BYTES)
+    listener.feed(b"x" * limits.MAX_PEER_LINE_BYTES)
     with pytest.raises(HandshakeError, match="too long"):
         listener.feed(b"x")
 

@@ -34,7 +34,7 @@ def test_bytes_come_back_in_order_after_a_round_trip(loop):
             writer.write(b"%03d\n" % number)
         lines = [await reader.readline() for _ in range(100)]
         assert lines == [b"%03d\n" % number for number in range(100)]
-        assert loop.elapsed - start >= 2 * limits.LINK_MIN_NS
+        assert loop.elapsed - start >= 2 * limits.MIN_LINK_DELAY_NS
         writer.close()
         await writer.wait_closed()
 
@@ -47,7 +47,7 @@ def test_closed_port_refuses_connection_after_round_trip(loop):
             await asyncio.open_connection("localhost", 7001)
 
     runner.run(loop, main())
-    assert loop.elapsed >= 2 * limits.LINK_MIN_NS
+    assert loop.elapsed >= 2 * limits.MIN_LINK_DELAY_NS
 
 
 def test_a_port_in_use_is_refused(loop):

@@ -72,7 +72,7 @@ def test_bytes_arrive_in_order_after_a_delay(simulation):
         b"%d." % number for number in range(200)
     )
     first = next(record for record in simulation.records if record.kind == "peer-receive")
-    assert first.time - start >= limits.LINK_MIN_NS
+    assert first.time - start >= limits.MIN_LINK_DELAY_NS
 
 
 def test_send_and_receive_records_share_id(simulation):

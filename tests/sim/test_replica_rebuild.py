@@ -60,7 +60,7 @@ async def cut_two(simulation, written):
     "written", [0, *(pytest.param(count, marks=pytest.mark.soak) for count in (30, 200))]
 )
 def test_diverged_replica_is_rebuilt_within_one_second(written, monkeypatch):
-    monkeypatch.setattr(limits, "LOG_KEPT_COUNT", 8)
+    monkeypatch.setattr(limits, "MAX_LOG_KEPT_ENTRIES", 8)
     lost = 0
 
     async def main():

@@ -131,7 +131,7 @@ def test_healthy_majority_fails_over_within_one_election_timeout(history):
     async def scenario():
         await create_bucket(simulation)
         await history(simulation)
-        assert await measure_failover(simulation) <= limits.ELECTION_MAX_NS
+        assert await measure_failover(simulation) <= limits.MAX_ELECTION_TIMEOUT_NS
 
     with Simulation(5) as simulation:
         simulation.run(scenario())

@@ -182,7 +182,7 @@ def figure_8(seed, rules):
             first = simulation.leader("KV_b")
             at = await simulation.connect(servers=[f"nats://{first}:422{1 + int(first[1:])}"])
             simulation.partition([first])
-            large = bytes(limits.PAYLOAD_BYTES)  # so that it is not batched
+            large = bytes(limits.MAX_PAYLOAD_BYTES)  # so that it is not batched
             await at.publish("$KV.b.key", large)
             await when(
                 simulation,

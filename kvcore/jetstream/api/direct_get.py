@@ -86,7 +86,7 @@ def direct_get(stream: Stream, reply: str, payload: bytes) -> Reply | ReplyBatch
         or bool(request.last_by_subj and (request.batch > 0 or request.multi_last))
         or bool(request.next_by_subj and request.multi_last)
         or bool(request.up_to_seq and request.up_to_time is not None)
-        or sum(map(has_wildcard, request.multi_last)) > limits.PATTERNS_COUNT
+        or sum(map(has_wildcard, request.multi_last)) > limits.MAX_PATTERNS
     )
     if contradictory:
         return _build_status(reply, "408 Bad Request")
@@ -165,10 +165,10 @@ def _read_multi_last(stream: Stream, reply: str, request: GetRequest) -> Iterato
     seqs: list[int] = []
     if stream.first_seq <= up_to <= stream.last_seq:
         newest = filter(None, (messages.last_until(name, up_to) for name in names))
-        seqs = sorted(islice(newest, limits.BATCH_GET_COUNT + 1))
+        seqs = sorted(islice(newest, limits.MAX_BATCH_GET_MESSAGES + 1))
     if not seqs:
         yield _build_status(reply, "404 No Results")
-    elif len(seqs) > limits.BATCH_GET_COUNT:
+    elif len(seqs) > limits.MAX_BATCH_GET_MESSAGES:
         yield _build_status(reply, "413 Too Many Results")
     else:
         seqs = [seq for seq in seqs if seq >= request.seq]
@@ -182,7 +182,7 @@ def _generate_replies(
     name, initial_last_seq = stream.config.name, stream.last_seq
     no_header = request.no_hdr and up_to is None
     progress = _Progress(len(seqs), 0)
-    byte_budget = request.max_bytes or limits.PENDING_OUTPUT_BYTES
+    byte_budget = request.max_bytes or limits.MAX_PENDING_OUTPUT_BYTES
     for seq in seqs[: request.batch] if request.batch else seqs:
         message = stream.messages.get(seq)
         if message is None:

@@ -130,20 +130,20 @@ def build_stream_info(
     if subject_counts[0]:
         total, start = subject_counts[0], offset
         is_last = offset + subject_counts[1] >= total  # clients advance the offset by `limit`
-        limit = limits.SUBJECTS_PAGE_COUNT if is_last else subject_counts[1]
+        limit = limits.MAX_SUBJECTS_PER_PAGE if is_last else subject_counts[1]
         if subject_counts[1]:
             state["subjects"] = {}
     elif subjects_filter:
         counts = stream.messages.count_by_subject((subjects_filter,))
         total = len(counts)
         if total:
-            limit, start = limits.SUBJECTS_PAGE_COUNT, offset
+            limit, start = limits.MAX_SUBJECTS_PER_PAGE, offset
             page_counts = {
                 subject: counts[subject] for subject in sorted(counts)[start : start + limit]
             }
             if page_counts:
                 state["subjects"] = page_counts
-    if deleted_details and (missing := stream.messages.list_deleted(limits.DELETED_DETAILS_COUNT)):
+    if deleted_details and (missing := stream.messages.list_deleted(limits.MAX_DELETED_DETAILS)):
         state["deleted"] = missing
     return {
         "total": total,

@@ -157,13 +157,13 @@ def info(context: Context, call: Call) -> Fields | Action:
 
 def names(context: Context, call: Call) -> Fields:
     """Handle STREAM.NAMES, optionally filtered by subject."""
-    stream_names, paging = _page_stream_names(context, call, limits.NAMES_PAGE_COUNT)
+    stream_names, paging = _page_stream_names(context, call, limits.MAX_NAMES_PER_PAGE)
     return {**paging, "streams": stream_names or None}
 
 
 def list_streams(context: Context, call: Call) -> Fields | Action:
     """Handle STREAM.LIST, optionally filtered by subject."""
-    stream_names, paging = _page_stream_names(context, call, limits.LIST_PAGE_COUNT)
+    stream_names, paging = _page_stream_names(context, call, limits.MAX_INFOS_PER_PAGE)
     if context.catalog.cluster is not None:
         return Gather(call.response_type, call.reply, tuple(stream_names), paging)
     return {
@@ -233,8 +233,8 @@ _SUBJECTS_PLACEHOLDER = b'"subjects":{}'  # cannot occur inside a JSON string
 
 def needs_chunking(stream: Stream, pattern: str) -> bool:
     """Return whether a subject list may be too large to encode in one event-loop iteration."""
-    is_large = stream.size_bytes > limits.SUBJECTS_PAGE_BYTES  # the size includes the subjects
-    return is_large or stream.messages.count_candidates((pattern,)) > limits.SEARCH_SLICE_COUNT
+    is_large = stream.size_bytes > limits.MAX_SUBJECTS_PAGE_BYTES  # the size includes the subjects
+    return is_large or stream.messages.count_candidates((pattern,)) > limits.MAX_SEARCHED_PER_STEP
 
 
 def encode_subject_page(
@@ -245,14 +245,14 @@ def encode_subject_page(
     `finish` takes (total matches, subjects on this page) and encodes the rest of the response.
     """
     candidates, matches = stream.messages.find_candidates((pattern,)), compile_matcher((pattern,))
-    end = offset + limits.SUBJECTS_PAGE_COUNT
+    end = offset + limits.MAX_SUBJECTS_PER_PAGE
     total = page_count = 0
-    byte_budget = limits.SUBJECTS_PAGE_BYTES
+    byte_budget = limits.MAX_SUBJECTS_PAGE_BYTES
     chunks: list[bytes] = []
-    for start in range(0, len(candidates), limits.SEARCH_SLICE_COUNT):
+    for start in range(0, len(candidates), limits.MAX_SEARCHED_PER_STEP):
         counts = {
             subject: count
-            for subject in candidates[start : start + limits.SEARCH_SLICE_COUNT]
+            for subject in candidates[start : start + limits.MAX_SEARCHED_PER_STEP]
             if matches(subject) and (count := stream.messages.count_for(subject))
         }
         page = list(counts.items())[max(offset - total, 0) : max(end - total, 0)]

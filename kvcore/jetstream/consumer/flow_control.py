@@ -44,7 +44,7 @@ class FlowWindow:
         """Release bytes and grow the window if `subject` matches the outstanding request."""
         if subject != self.request or not subject:
             return
-        self.window = min(2 * self.window, limits.FLOW_WINDOW_MAX_BYTES)
+        self.window = min(2 * self.window, limits.MAX_FLOW_WINDOW_BYTES)
         self.in_flight_bytes = max(0, self.in_flight_bytes - self._covered_bytes)
         self.request, self._covered_bytes = "", 0
 

@@ -11,7 +11,7 @@ skipped when they reach the top.
 from heapq import heapify, heappop, heappush
 
 from kvcore.jetstream.stream.consumer_config import ConsumerConfig
-from kvcore.limits import CONSUMER_TIMER_MIN_NS, Nanos
+from kvcore.limits import MIN_CONSUMER_TIMER_NS, Nanos
 
 _SLACK_COUNT = 64  # a heap of this size is not worth a rebuild
 
@@ -29,7 +29,7 @@ class Redelivery:
         """Return the ack timeout in nanoseconds after the given number of redeliveries."""
         backoff = self._config.backoff
         wait = backoff[min(redeliveries, len(backoff) - 1)] if backoff else self._config.ack_wait
-        return max(wait, CONSUMER_TIMER_MIN_NS)
+        return max(wait, MIN_CONSUMER_TIMER_NS)
 
     def start_timer(self, seq: int, redeliveries: int, now: Nanos) -> None:
         """Start or restart a message's ack timer, after a delivery or `in_progress`."""

@@ -102,7 +102,7 @@ class SharedSearch:
     @property
     def _is_outdated(self) -> bool:
         """Whether the messages since the scan began are too many for each watch to search."""
-        return self._messages.last_seq - self._scan.last_seq > limits.SEARCH_SLICE_COUNT
+        return self._messages.last_seq - self._scan.last_seq > limits.MAX_SEARCHED_PER_STEP
 
     def walk(self, filters: Sequence[str], from_seq: int) -> Iterator[Sequence[int]]:
         """Yield the matching sequences from `from_seq` onward, in ascending chunks."""
@@ -118,7 +118,7 @@ class SharedSearch:
             scan.advance()
             yield ()
         matches = scan.iter_from(filters, from_seq)
-        while seqs := list(islice(matches, limits.SEARCH_SLICE_COUNT)):
+        while seqs := list(islice(matches, limits.MAX_SEARCHED_PER_STEP)):
             messages.scanned_count += len(seqs)
             yield messages.select_stored(seqs)
         for chunk in messages.walk(filters, max(from_seq, scan.last_seq + 1)):

@@ -42,8 +42,8 @@ def normalize_config(config: StreamConfig) -> StreamConfig:
     _check_text_fields(config)
     config = _with_defaults(config)
     _check_ages(config)
-    if config.first_seq > limits.SEQUENCE_MAX:
-        raise _config_error(f"first sequence can not be larger than {limits.SEQUENCE_MAX}")
+    if config.first_seq > limits.MAX_SEQUENCE:
+        raise _config_error(f"first sequence can not be larger than {limits.MAX_SEQUENCE}")
     config = _normalize_markers(config)
     check_origins(config)
     if not config.subjects and config.mirror is None and not config.sources:
@@ -141,8 +141,8 @@ def _utf8_length(text: str) -> int:
 def _check_text_fields(config: StreamConfig) -> None:
     if not config.name or any(character in " \t\r\n\f.*>\\/" for character in config.name):
         raise _config_error(NAME_RULE)
-    if _utf8_length(config.name) > limits.STREAM_NAME_BYTES:
-        maximum = limits.STREAM_NAME_BYTES
+    if _utf8_length(config.name) > limits.MAX_STREAM_NAME_BYTES:
+        maximum = limits.MAX_STREAM_NAME_BYTES
         raise _config_error(f"stream name is too long, maximum allowed is {maximum}")
     if _utf8_length(config.description) > DESCRIPTION_BYTES:
         raise _config_error(
@@ -156,8 +156,8 @@ def _check_text_fields(config: StreamConfig) -> None:
 def normalize_replicas(config: StreamConfig) -> StreamConfig:
     """Default the replica count to 1, or raise `ConfigError` if it is out of range."""
     replicas = config.num_replicas or 1
-    if replicas > limits.REPLICAS_COUNT:
-        raise _config_error(f"maximum replicas is {limits.REPLICAS_COUNT}")
+    if replicas > limits.MAX_REPLICAS:
+        raise _config_error(f"maximum replicas is {limits.MAX_REPLICAS}")
     if replicas < 0:
         raise ConfigError(errors.REPLICAS_NEGATIVE)
     return replace(config, num_replicas=replicas)
@@ -189,13 +189,13 @@ def _resolve_duplicate_window(config: StreamConfig) -> int:
 def _check_ages(config: StreamConfig) -> None:
     if config.max_age < 0:
         raise _config_error("max age can not be negative")
-    if 0 < config.max_age < limits.MAX_AGE_MIN_NS:
+    if 0 < config.max_age < limits.MIN_STREAM_TTL_NS:
         raise _config_error("max age needs to be >= 100ms")
     if config.duplicate_window < 0:
         raise _config_error("duplicates window can not be negative")
     if 0 < config.max_age < config.duplicate_window:
         raise _config_error("duplicates window can not be larger then max age")
-    if 0 < config.duplicate_window < limits.DUPLICATE_WINDOW_MIN_NS:
+    if 0 < config.duplicate_window < limits.MIN_DUPLICATE_WINDOW_NS:
         raise _config_error("duplicates window needs to be >= 100ms")
     if config.deny_purge and config.allow_rollup_hdrs:
         raise _config_error("roll-ups require the purge permission")
@@ -212,7 +212,7 @@ def _normalize_markers(config: StreamConfig) -> StreamConfig:
         raise _config_error("subject delete marker TTL must not be negative")
     if not ttl:
         return config
-    if ttl < limits.MARKER_TTL_MIN_NS:
+    if ttl < limits.MIN_MARKER_TTL_NS:
         raise _config_error(f"subject delete marker TTL must be at least {_MARKER_MIN}")
     config = replace(config, allow_msg_ttl=True)
     if config.allow_rollup_hdrs:
@@ -220,12 +220,12 @@ def _normalize_markers(config: StreamConfig) -> StreamConfig:
     return replace(config, allow_rollup_hdrs=True, deny_purge=False)
 
 
-_MARKER_MIN = f"{limits.MARKER_TTL_MIN_NS // SECOND_NS} second"
+_MARKER_MIN = f"{limits.MIN_MARKER_TTL_NS // SECOND_NS} second"
 
 
 def _check_subjects(config: StreamConfig) -> None:
-    if len(config.subjects) > limits.PATTERNS_COUNT:
-        raise _config_error(f"too many subjects, maximum allowed is {limits.PATTERNS_COUNT}")
+    if len(config.subjects) > limits.MAX_PATTERNS:
+        raise _config_error(f"too many subjects, maximum allowed is {limits.MAX_PATTERNS}")
     for index, subject in enumerate(config.subjects):
         if not subjects.is_valid_subject(subject):
             raise _config_error("invalid subject")

@@ -30,7 +30,7 @@ def build_republished(config: StreamConfig, outcome: Outcome) -> Reply | None:
     if transform is None or not subjects.matches(transform.source, message.subject):
         return None
     destination = transform.target(message.subject)
-    if len(destination.encode("utf-8", "surrogateescape")) > limits.CONTROL_LINE_BYTES:
+    if len(destination.encode("utf-8", "surrogateescape")) > limits.MAX_CONTROL_LINE_BYTES:
         return None  # the subject would not fit in a protocol line
     added_headers = {
         "Nats-Stream": config.name,

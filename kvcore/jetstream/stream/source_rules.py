@@ -36,8 +36,8 @@ def check_source_count(config: StreamConfig) -> None:
     """Raise `ConfigError` if there are too many sources and filters to compare pairwise."""
     documents = [config.mirror or {}, *config.sources]
     filters = [cast("list[object]", source.get("subject_transforms") or []) for source in documents]
-    if sum(max(len(transforms), 1) for transforms in filters) > limits.PATTERNS_COUNT:
-        limit = limits.PATTERNS_COUNT
+    if sum(max(len(transforms), 1) for transforms in filters) > limits.MAX_PATTERNS:
+        limit = limits.MAX_PATTERNS
         text = f"too many sources and source filters, maximum allowed is {limit}"
         raise ConfigError(invalid_config(text))
 

@@ -31,11 +31,11 @@ from kvcore.jetstream.stream.messages import Messages
 from kvcore.jetstream.stream.records import StoredMessage, decode_stamped, encode_stamped
 from kvcore.jetstream.stream.subject_transform import Transform
 from kvcore.limits import (
-    COPIES_PER_ITERATION_BYTES,
-    COPIES_PER_ITERATION_COUNT,
-    COPY_SCAN_COUNT,
-    SEQUENCE_MAX,
-    TIME_MAX_NS,
+    MAX_COPIES_PER_ITERATION,
+    MAX_COPIES_PER_ITERATION_BYTES,
+    MAX_COPY_SCAN_SEQUENCES,
+    MAX_SEQUENCE,
+    MAX_TIME_NS,
     Nanos,
 )
 from kvcore.nats import headers
@@ -112,10 +112,10 @@ def _parse_origin(document: JsonObject, *, is_mirror: bool) -> Origin:
     start = document.get("opt_start_time")
     start_time = parse_rfc3339(str(start)) if start else None
     if start_time is not None:  # RFC 3339 covers more years than the 64 bits in a peer frame
-        start_time = min(max(start_time, 0), TIME_MAX_NS)
+        start_time = min(max(start_time, 0), MAX_TIME_NS)
     return Origin(
         name, key, filters, targets,
-        min(cast("int", document.get("opt_start_seq") or 0), SEQUENCE_MAX),
+        min(cast("int", document.get("opt_start_seq") or 0), MAX_SEQUENCE),
         start_time,
     )  # fmt: skip
 
@@ -187,20 +187,20 @@ def read_origin_batch(  # noqa: PLR0917 - shared by local and remote origins
     incarnation: str,
     after: int,
     ahead: int,
-    most: int = COPIES_PER_ITERATION_COUNT,
+    most: int = MAX_COPIES_PER_ITERATION,
 ) -> OriginBatch:
     """Read the next batch of matching messages from an origin, starting at sequence `ahead`."""
     matches_filters = compile_matcher(filters)
     start = max(ahead, messages.first_seq)
     batch: list[StoredMessage] = []
     size = 0
-    for seq in range(start, min(start + COPY_SCAN_COUNT, messages.last_seq + 1)):
+    for seq in range(start, min(start + MAX_COPY_SCAN_SEQUENCES, messages.last_seq + 1)):
         subject = messages.subject_of(seq)
         if subject is not None and matches_filters(subject):
             message = messages.get(seq)
             assert message is not None
             size += len(subject) + len(message.payload) + len(message.header or b"")
-            if batch and size > COPIES_PER_ITERATION_BYTES:
+            if batch and size > MAX_COPIES_PER_ITERATION_BYTES:
                 break
             batch.append(message)
         ahead = seq + 1
@@ -209,7 +209,7 @@ def read_origin_batch(  # noqa: PLR0917 - shared by local and remote origins
     if ahead <= messages.last_seq:  # skip a gap, which may be too large to scan
         ahead = messages.next_seq((), ahead) or messages.last_seq + 1
     lag = max(messages.last_seq + 1 - max(ahead, messages.first_seq), 0)
-    if lag and len(messages) <= COPY_SCAN_COUNT:
+    if lag and len(messages) <= MAX_COPY_SCAN_SEQUENCES:
         lag = len(messages.sequences(filters, ahead))
     lag = min(lag, len(messages))
     return OriginBatch(incarnation, after, ahead, messages.last_seq, lag, tuple(batch))

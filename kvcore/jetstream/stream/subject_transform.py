@@ -69,7 +69,7 @@ class Transform(FrozenStruct):
         A target that repeats one long token is enough to exceed the limit.
         """
         transformed = self.target(subject)
-        is_too_long = len(transformed.encode("utf-8", "surrogateescape")) > limits.SUBJECT_BYTES
+        is_too_long = len(transformed.encode("utf-8", "surrogateescape")) > limits.MAX_SUBJECT_BYTES
         return subject if is_too_long else transformed
 
     def target(self, subject: str) -> str:

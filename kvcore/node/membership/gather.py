@@ -57,7 +57,7 @@ class ClusterQuery:
         else:
             pending.usages.append(self._api.usage())
         self._reply_if_done(self._last_number)
-        while len(self._pending) > limits.GATHERS_COUNT:
+        while len(self._pending) > limits.MAX_GATHERS:
             self._reply_if_done(next(iter(self._pending)), is_expired=True)
         self._set_timer()
 

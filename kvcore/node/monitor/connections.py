@@ -45,7 +45,7 @@ class _SubscriptionBudget:
     """Limits the total number of subscriptions listed in one report."""
 
     def __init__(self) -> None:
-        self._remaining = limits.MONITOR_SUBSCRIPTIONS_COUNT
+        self._remaining = limits.MAX_MONITOR_SUBSCRIPTIONS
 
     def take(self, subscriptions: Iterable[Subscription]) -> list[Subscription]:
         """Return as many subscriptions as the remaining budget allows."""
@@ -80,7 +80,7 @@ class ConnectionReports:
             total = len(selected)
         if order in _SORT_KEYS:
             selected = sorted(selected, key=_SORT_KEYS[order])
-        offset, limit = query.offset, query.limit(limits.MONITOR_CONNECTIONS_COUNT)
+        offset, limit = query.offset, query.limit(limits.MAX_MONITOR_CONNECTIONS)
         budget = _SubscriptionBudget()
         rows = [
             self._describe_connection(client, now, query, budget)
@@ -141,7 +141,7 @@ class ConnectionReports:
         test = query.text("test")
         if test and (has_wildcard(test) or not is_valid_subject(test)):
             raise MonitorQueryError(f"invalid test subject, must be valid publish subject: {test}")
-        offset, limit = query.offset, query.limit(limits.MONITOR_SUBSCRIPTIONS_COUNT)
+        offset, limit = query.offset, query.limit(limits.MAX_MONITOR_SUBSCRIPTIONS)
         count = self._broker.stats.subscriptions
         document: dict[str, object] = {
             "server_id": self._config.server_id,

@@ -122,7 +122,7 @@ class ServerMonitor:
             "auth_timeout": config.auth_timeout / SECOND_NS,
             "max_control_line": config.max_control_line,
             "max_payload": config.max_payload,
-            "max_pending": limits.PENDING_OUTPUT_BYTES,
+            "max_pending": limits.MAX_PENDING_OUTPUT_BYTES,
             **self._cluster.describe_cluster(),
             "jetstream": self._describe_jetstream(),
             "start": format_time(self._clock, self._started),

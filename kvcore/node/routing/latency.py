@@ -67,7 +67,7 @@ class LatencyMonitor:
         held, echo = now - link.received_at, 0
         # Over a longer time, clock drift would distort the sample.
         if link.time_to_echo is not None and held <= 2 * limits.LATENCY_PROBE_NS:
-            echo = min(link.time_to_echo + held, limits.TIME_MAX_NS)
+            echo = min(link.time_to_echo + held, limits.MAX_TIME_NS)
         link.probed_at, link.time_to_echo = now, None
         return LatencyProbe(now, echo, self.delays.syncs.get(self._server, 0))
 
@@ -92,6 +92,6 @@ class LatencyMonitor:
 
 def _set_delay(delays: dict[str, Nanos], server: str, latency: Nanos) -> None:
     if latency > limits.LATENCY_HEALTHY_NS:
-        delays[server] = min(latency, limits.LATENCY_MAX_NS)
+        delays[server] = min(latency, limits.MAX_LATENCY_NS)
     else:
         delays.pop(server, None)

@@ -33,7 +33,7 @@ _JSON, _MSGPACK = 1, 2
 _HEAD = struct.Struct(">IB")
 _LENGTH_BYTES = 4
 _WHITESPACE = re.compile(r"[ \t\r\n]")
-_COUNT_MAX = 2 * limits.SEQUENCE_MAX  # a stream may start at SEQUENCE_MAX and grow from there
+_COUNT_MAX = 2 * limits.MAX_SEQUENCE  # a stream may start at MAX_SEQUENCE and grow from there
 
 
 class FrameError(ValueError):
@@ -150,7 +150,7 @@ class CopyRequest(PackedStruct, tag=5):
     incarnation: str
     after: Uint64
     ahead: Uint64
-    max_messages: Annotated[int, Meta(ge=1, le=limits.COPIES_PER_ITERATION_COUNT)]
+    max_messages: Annotated[int, Meta(ge=1, le=limits.MAX_COPIES_PER_ITERATION)]
 
 
 class CopyReply(PackedStruct, tag=6):
@@ -250,7 +250,7 @@ def encode_routed(message: RoutedMessage) -> bytes | None:
 
 def is_oversized(frame: bytes) -> bool:
     """Return whether an encoded frame is so large that a peer would close the link."""
-    return len(frame) - _LENGTH_BYTES > limits.PEER_FRAME_BYTES
+    return len(frame) - _LENGTH_BYTES > limits.MAX_PEER_FRAME_BYTES
 
 
 def has_whitespace(*names: str) -> bool:
@@ -276,7 +276,7 @@ class FrameReader:
         buffer += data
         while len(buffer) >= _HEAD.size:
             length, encoding = _HEAD.unpack_from(buffer)
-            if not 1 <= length <= limits.PEER_FRAME_BYTES:
+            if not 1 <= length <= limits.MAX_PEER_FRAME_BYTES:
                 raise FrameError(f"invalid frame length: {length} bytes")
             if encoding not in (_JSON, _MSGPACK):
                 raise FrameError(f"unknown frame encoding {encoding}")
@@ -344,7 +344,11 @@ def _validate_slice(chunk: OriginBatch) -> None:
     for message in chunk.messages:
         if not previous_seq < message.seq <= _COUNT_MAX or message.time < 0:
             raise FrameError("copied message has an invalid sequence or time")
-        if not 0 < len(message.subject.encode("utf-8", "surrogateescape")) <= limits.SUBJECT_BYTES:
+        if (
+            not 0
+            < len(message.subject.encode("utf-8", "surrogateescape"))
+            <= limits.MAX_SUBJECT_BYTES
+        ):
             raise FrameError("copied message has an invalid subject length")
         previous_seq = message.seq
 

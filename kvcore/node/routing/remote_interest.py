@@ -105,7 +105,7 @@ class RemoteInterest:
     @property
     def is_full(self) -> bool:
         """Whether local clients have reached the limit on subjects that peers accept."""
-        limit = limits.PEER_INTEREST_COUNT - limits.RESERVED_INTEREST_COUNT
+        limit = limits.MAX_PEER_INTEREST - limits.RESERVED_INTEREST_COUNT
         return len(self._local_counts) >= limit
 
     def _announce(self, key: InterestKey, *, is_added: bool) -> None:
@@ -139,7 +139,7 @@ class RemoteInterest:
         if change.is_added == (key in subscriptions):
             raise FrameError(f"interest change for {change.subject[:80]!r} was sent twice")
         if change.is_added:
-            if len(subscriptions) >= limits.PEER_INTEREST_COUNT:
+            if len(subscriptions) >= limits.MAX_PEER_INTEREST:
                 raise FrameError(
                     f"peer announced interest in more than {len(subscriptions)} subjects"
                 )
@@ -166,7 +166,7 @@ class RemoteInterest:
             if link.is_closed:
                 self.purge_link(link)
             elif link.unannounced:
-                keys = list(islice(link.unannounced, limits.INTEREST_PER_ITERATION_COUNT))
+                keys = list(islice(link.unannounced, limits.MAX_INTEREST_PER_ITERATION))
                 link.write(b"".join(_encode_interest_change(key, is_added=True) for key in keys))
                 for key in keys:
                     del link.unannounced[key]
@@ -174,7 +174,7 @@ class RemoteInterest:
     def purge_link(self, link: Route) -> None:
         """Remove one batch of a closed link's subscriptions from the subject tree."""
         subscriptions = self._peer_subscriptions[link]
-        for key in list(islice(subscriptions, limits.INTEREST_PER_ITERATION_COUNT)):
+        for key in list(islice(subscriptions, limits.MAX_INTEREST_PER_ITERATION)):
             is_server, _, subject = key
             self.interest.remove(subscriptions.pop(key))
             if not is_server:

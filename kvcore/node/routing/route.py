@@ -77,7 +77,7 @@ class Route:
             self.dirty.append(self)
         self.out.append(frame)
         self.pending_bytes += len(frame)
-        if self.pending_bytes > limits.PEER_PENDING_BYTES:
+        if self.pending_bytes > limits.MAX_PEER_PENDING_BYTES:
             self.is_overrun = True
             self.out.clear()
         return not self.is_overrun

@@ -220,12 +220,12 @@ def _read_secret(path: str) -> bytes:
     try:
         mode = Path(path).stat().st_mode
         with Path(path).open("rb") as file:
-            secret = file.read(limits.CLUSTER_SECRET_MAX_BYTES + 1).strip()
+            secret = file.read(limits.MAX_CLUSTER_SECRET_BYTES + 1).strip()
     except OSError as error:
         raise ClusterError(f"can't read the secret file {path}: {error.strerror}") from error
     if stat.S_IMODE(mode) & 0o077 and not IS_WINDOWS:  # Windows uses access control lists
         raise ClusterError(f"other users can access the secret file {path}: chmod 600 {path}")
-    min_bytes, max_bytes = limits.CLUSTER_SECRET_MIN_BYTES, limits.CLUSTER_SECRET_MAX_BYTES
+    min_bytes, max_bytes = limits.MIN_CLUSTER_SECRET_BYTES, limits.MAX_CLUSTER_SECRET_BYTES
     if not min_bytes <= len(secret) <= max_bytes:
         advice = f"openssl rand -hex 32 > {path}"
         raise ClusterError(

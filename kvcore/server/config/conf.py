@@ -88,7 +88,7 @@ _NUMBER = re.compile(r"(-?\d+)([a-zA-Z]{0,3})")
 _EVIDENT_KEY = re.compile(r'(?<=\s)\w+\s*[:={]\s|"\w+"\s*:')
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", '"': '"', "\\": "\\"}
 _SWITCHES = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
-_MAX_DEPTH = limits.JSON_DEPTH_COUNT
+_MAX_DEPTH = limits.MAX_JSON_DEPTH
 
 
 def parse(path: Path, environment: Mapping[str, str]) -> dict[str, ConfigEntry]:

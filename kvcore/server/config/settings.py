@@ -64,11 +64,11 @@ class Settings(FrozenStruct):
     max_memory: int = -1
     max_storage: int = -1
     advertise: str = ""
-    max_payload: int = limits.PAYLOAD_BYTES
-    max_control_line: int = limits.CONTROL_LINE_BYTES
-    max_connections: int = limits.CONNECTIONS_COUNT
+    max_payload: int = limits.MAX_PAYLOAD_BYTES
+    max_control_line: int = limits.MAX_CONTROL_LINE_BYTES
+    max_connections: int = limits.MAX_CONNECTIONS
     ping_interval: Nanos = limits.PING_INTERVAL_NS
-    ping_max: int = limits.PINGS_OUT_COUNT
+    ping_max: int = limits.MAX_PINGS_OUT
     auth_timeout: Nanos = limits.AUTH_TIMEOUT_NS
     lame_duck_grace: Nanos = limits.LAME_DUCK_GRACE_NS
     lame_duck_duration: Nanos = limits.LAME_DUCK_DURATION_NS
@@ -200,12 +200,12 @@ def _validate_sizes(settings: Settings) -> None:
     for size in ("max_payload", "max_control_line", "max_connections", "ping_interval"):
         if getattr(settings, size) <= 0:
             raise SettingsError(f"{size} must be greater than 0")
-    if settings.max_control_line > limits.SUBJECT_BYTES:  # a subject may fill the whole line
-        raise SettingsError(f"max_control_line must be at most {limits.SUBJECT_BYTES} bytes")
-    if settings.max_payload > limits.PENDING_OUTPUT_BYTES:
-        raise SettingsError(f"max_payload must be at most {limits.PENDING_OUTPUT_BYTES} bytes")
-    if settings.cluster is not None and settings.max_payload > limits.CLUSTER_PAYLOAD_BYTES:
-        limit = limits.CLUSTER_PAYLOAD_BYTES
+    if settings.max_control_line > limits.MAX_SUBJECT_BYTES:  # a subject may fill the whole line
+        raise SettingsError(f"max_control_line must be at most {limits.MAX_SUBJECT_BYTES} bytes")
+    if settings.max_payload > limits.MAX_PENDING_OUTPUT_BYTES:
+        raise SettingsError(f"max_payload must be at most {limits.MAX_PENDING_OUTPUT_BYTES} bytes")
+    if settings.cluster is not None and settings.max_payload > limits.MAX_CLUSTER_PAYLOAD_BYTES:
+        limit = limits.MAX_CLUSTER_PAYLOAD_BYTES
         raise SettingsError(f"max_payload must be at most {limit} bytes in a cluster")
 
 

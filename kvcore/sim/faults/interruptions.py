@@ -44,7 +44,7 @@ class SnapshotInterrupter:
     async def _run(self, count: int) -> None:
         while len(self.injected) < count:
             await wait_for_trigger(self._simulation, "on snapshot", 1, _WAIT_SECONDS)
-            offset = self._rng.randint(1, _MAX_CHUNKS) * limits.INSTALL_CHUNK_BYTES
+            offset = self._rng.randint(1, _MAX_CHUNKS) * limits.MAX_INSTALL_CHUNK_BYTES
             for _ in range(_POLL_COUNT):
                 async with self.lock:
                     if transfers := self._list_transfers(offset):

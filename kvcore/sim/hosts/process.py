@@ -161,7 +161,7 @@ class SimulatedProcess:
         self._sync_duration: Nanos = 0
         self._next_sync: int | None = None
         self._dirty = False
-        self._free_bytes = limits.DISK_REPORT_MAX_BYTES
+        self._free_bytes = limits.MAX_DISK_REPORT_BYTES
         self._maintenance_timer: asyncio.TimerHandle | None = None
         self._flush_timer: asyncio.TimerHandle | None = None
         self._last_conn = 0
@@ -292,7 +292,7 @@ class SimulatedProcess:
             # ack that arrives although its write never happened is the case worth testing.
             self.ended = True
             self._stop_timer = self._loop.at(
-                self._loop.now + limits.LINK_MAX_NS, self._planned_stop
+                self._loop.now + limits.MAX_LINK_DELAY_NS, self._planned_stop
             )
             raise _ProcessStoppedError
         self._effects_until_stop -= 1
@@ -305,7 +305,7 @@ class SimulatedProcess:
             return
         self.host.note("send", conn=conn, bytes=len(data), text=_decode_for_trace(data))
         transport.write(data)
-        if transport.get_write_buffer_size() > limits.PENDING_OUTPUT_BYTES:
+        if transport.get_write_buffer_size() > limits.MAX_PENDING_OUTPUT_BYTES:
             transport.write(b"-ERR 'Slow Consumer'\r\n")
             transport.close()
 
@@ -396,7 +396,7 @@ class SimulatedProcess:
 
     def _begin_sync(self, ticket: int) -> None:
         self._syncing_ticket = ticket
-        latency = self._rng.randrange(limits.DISK_SYNC_MIN_NS, limits.DISK_SYNC_MAX_NS)
+        latency = self._rng.randrange(limits.MIN_DISK_SYNC_NS, limits.MAX_DISK_SYNC_NS)
         self._sync_duration = latency + self.host.extra_sync_latency
         self._loop.at(self._loop.now + self._sync_duration, self._finish_sync)
 

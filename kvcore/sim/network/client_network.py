@@ -73,7 +73,7 @@ class Network:
         """Return a random one-way latency in nanoseconds."""
         if not self.has_latency:
             return 0
-        return self._rng.randrange(limits.LINK_MIN_NS, limits.LINK_MAX_NS)
+        return self._rng.randrange(limits.MIN_LINK_DELAY_NS, limits.MAX_LINK_DELAY_NS)
 
     def listen(
         self, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, owner: str = ""

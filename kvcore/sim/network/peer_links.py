@@ -208,7 +208,7 @@ class PeerLinks:
             if other != name and self._knows_address(name, other):
                 self.dial(name, other, _DIAL_TRIPS * self._draw_latency())
             elif other != name and self._knows_address(other, name):
-                self.dial(other, name, self._rng.randrange(limits.PEER_REDIAL_MAX_NS))
+                self.dial(other, name, self._rng.randrange(limits.MAX_PEER_REDIAL_NS))
 
     def _knows_address(self, name: str, other: str) -> bool:
         return not self._routes[name] or other in self._known_peers[name]
@@ -279,7 +279,7 @@ class PeerLinks:
         return [pair for pair in self._directions if pair[0] < pair[1]]
 
     def _draw_latency(self) -> Nanos:
-        return self._rng.randrange(limits.LINK_MIN_NS, limits.LINK_MAX_NS)
+        return self._rng.randrange(limits.MIN_LINK_DELAY_NS, limits.MAX_LINK_DELAY_NS)
 
 
 def _make_delivery_callback(links: PeerLinks, direction: _Direction) -> Callable[[], None]:

@@ -233,7 +233,7 @@ class Transport(asyncio.Transport):
             clock = self._network.clock
             clock.call_soon(self._notify_connection_lost, None)
             if self.other.is_full:  # its unread data hits a closed socket
-                clock.at(clock.now + 2 * limits.LINK_MAX_NS, self.other.reset)
+                clock.at(clock.now + 2 * limits.MAX_LINK_DELAY_NS, self.other.reset)
 
     def abort(self) -> None:
         """Close immediately, and send the peer a reset."""

@@ -71,8 +71,8 @@ class Journal:
         self._is_full = False
 
     def append(self, entry: ClientInput | MethodCall) -> None:
-        """Record an input. Beyond `limits.JOURNAL_COUNT` inputs, replay is no longer possible."""
-        if len(self._entries) < limits.JOURNAL_COUNT:
+        """Record an input. Beyond `limits.MAX_JOURNAL_INPUTS` inputs, replay is impossible."""
+        if len(self._entries) < limits.MAX_JOURNAL_INPUTS:
             self._entries.append(entry)
         else:
             self._is_full = True
@@ -92,7 +92,7 @@ class Journal:
         if self._is_full:
             raise NotSupportedError(
                 "This simulation has had too many events to be rewound: more than "
-                f"{limits.JOURNAL_COUNT:,}."
+                f"{limits.MAX_JOURNAL_INPUTS:,}."
             )
         for entry in self._entries:
             if entry.at >= until:

@@ -72,12 +72,12 @@ class TraceRecords:
     def __init__(self, clock: TraceClock, get_group_name: Callable[[int], str]) -> None:
         self._clock = clock
         self._get_group_name = get_group_name
-        self._records: deque[Trace | _PeerChunk] = deque(maxlen=limits.TRACE_RECORDS_COUNT)
+        self._records: deque[Trace | _PeerChunk] = deque(maxlen=limits.MAX_TRACE_RECORDS)
         # Kept separately, so that heartbeats don't push the replicas' history out of the trace.
-        self.state_changes: deque[Trace] = deque(maxlen=limits.TRACE_RECORDS_COUNT)
+        self.state_changes: deque[Trace] = deque(maxlen=limits.MAX_TRACE_RECORDS)
         # For the player: details, and everything else that it needs to compute the state. Each
         # record is paired with the number of trace records before it.
-        self._history: deque[tuple[int, Trace]] = deque(maxlen=limits.HISTORY_RECORDS_COUNT)
+        self._history: deque[tuple[int, Trace]] = deque(maxlen=limits.MAX_HISTORY_RECORDS)
         self._count = self._history_count = 0  # including evicted records
         self.has_drift = False  # whether any server's clock has drifted
         self.on_event: Callable[[Trace], None] | None = None  # for state changes and faults
