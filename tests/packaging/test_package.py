@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import tarfile
 import venv
 import zipfile
@@ -82,6 +83,14 @@ def test_wheel_is_pure_python_and_has_every_file_of_the_course(installed):
     wanted = {re.sub("^course/", "kvcourse/notebooks/", name) for name in in_package}
     with zipfile.ZipFile(wheel) as archive:
         assert wanted <= set(archive.namelist())
+
+
+def test_mypy_accepts_the_first_example_of_the_testing_guide(installed, tmp_path):
+    guide = (ROOT / "docs/testing.md").read_text(encoding="utf-8")
+    for name, source in re.findall(r"```python\n# (\S+)\n(.*?)```", guide, re.DOTALL)[:2]:
+        (tmp_path / name).write_text(source, encoding="utf-8")
+    python = installed[0] / "python"
+    run(sys.executable, "-m", "mypy", "--python-executable", python, ".", cwd=tmp_path)
 
 
 def test_wheel_leaves_an_applications_course_folder_alone(installed, tmp_path):
