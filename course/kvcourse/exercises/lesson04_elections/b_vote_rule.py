@@ -197,24 +197,25 @@ def _check_outdated_candidates(rule: Rule) -> None:
                 continue
             for is_pre, voted_for in ((False, ""), (True, ""), (True, "n2")):
                 request = RequestVote("n2", 6, *candidate_log, is_pre=is_pre)
-                me = Voter(5 + (not is_pre), voted_for, *voter_log)
+                term = 5 if is_pre else 6  # a pre-vote does not advance the voter's term
+                me = Voter(term, voted_for, *voter_log)
                 if rule(me, request):
                     vote_kind = "a pre-vote" if is_pre else "a vote"
                     candidate = (
                         "the candidate it voted for last term," if voted_for else "a candidate"
                     )
-                    is_short = voter_log[1] == candidate_log[1]
-                    hint = (
-                        "ignores_log_length"
-                        if is_short
-                        else "prefers_longer_log"
-                        if candidate_log[0] > voter_log[0]
-                        else "ignores_candidate_log"
-                    )
+                    if is_pre:
+                        hint = "pre_vote_ignores_log"
+                    elif voter_log[1] == candidate_log[1]:  # the same last term
+                        hint = "ignores_log_length"
+                    elif candidate_log[0] > voter_log[0]:
+                        hint = "prefers_longer_log"
+                    else:
+                        hint = "ignores_candidate_log"
                     _reject_vote(
                         f"granted {vote_kind} to {candidate} whose log ends at {_describe_log_end(candidate_log)}; the voter's ends at {_describe_log_end(voter_log)}",
                         "False: the candidate's log is less up to date",
-                        "pre_vote_ignores_log" if is_pre else hint,
+                        hint,
                     )
 
 
@@ -245,23 +246,16 @@ def _check_liveness(rule: Rule) -> None:
         for candidate_log in LOGS:
             for is_pre in (False, True):
                 request = RequestVote("n2", 6, *candidate_log, is_pre=is_pre)
-                answers = (
-                    rule(Voter(5 + (not is_pre), "", *voter_log), request),
-                    rule(
-                        Voter(5 + (not is_pre), "", *candidate_log),
-                        replace(request, **_to_request_fields(voter_log)),
-                    ),
-                )
-                if not any(answers):
+                reverse_request = RequestVote("n2", 6, *voter_log, is_pre=is_pre)
+                term = 5 if is_pre else 6
+                vote = rule(Voter(term, "", *voter_log), request)
+                reverse_vote = rule(Voter(term, "", *candidate_log), reverse_request)
+                if not vote and not reverse_vote:
                     _reject_vote(
                         f"two servers are left, their logs end at {_describe_log_end(voter_log)} and {_describe_log_end(candidate_log)}, and neither votes for the other",
                         "of any two servers, at least one can vote for the other",
                         "denies_valid_candidate",
                     )
-
-
-def _to_request_fields(log: tuple[int, int]) -> dict[str, Any]:
-    return {"last_index": log[0], "last_term": log[1]}
 
 
 def _describe_log_end(log: tuple[int, int]) -> str:

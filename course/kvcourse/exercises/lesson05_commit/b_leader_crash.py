@@ -28,9 +28,9 @@ BUCKET, KEY = "prices", "tea"
 GROUP = f"KV_{BUCKET}"
 CLIENT = "till"
 _STEP_SECONDS = 0.00001
-_STEPS_COUNT = 5_000
+_MAX_STEPS = 5_000
 _WAIT_SECONDS = 1.0  # for an ack
-_TRIES_COUNT = 50
+_MAX_ATTEMPTS = 50
 UNACKED_LOST, UNACKED_KEPT = "no ack, lost", "no ack, kept"
 ACKED_LOST, ACKED_KEPT = "ack, lost", "ack, kept"
 CHOICES = (UNACKED_LOST, UNACKED_KEPT, ACKED_LOST, ACKED_KEPT)
@@ -51,7 +51,7 @@ class CrashScenario(FrozenStruct):
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Advance virtual time until `condition` holds."""
-        for _ in range(_STEPS_COUNT):
+        for _ in range(_MAX_STEPS):
             if condition():
                 return
             await asyncio.sleep(_STEP_SECONDS)
@@ -144,13 +144,10 @@ async def crash_during_put(
     await cluster.heal()
     value = await _read(cluster)
     is_kept = value == b"%d" % (20 + seed)
-    result = (
-        (ACKED_KEPT if is_kept else ACKED_LOST)
-        if has_ack
-        else UNACKED_KEPT
-        if is_kept
-        else UNACKED_LOST
-    )
+    if has_ack:
+        result = ACKED_KEPT if is_kept else ACKED_LOST
+    else:
+        result = UNACKED_KEPT if is_kept else UNACKED_LOST
     return result, (
         f"crash point: {(crash_point.__doc__ or '').splitlines()[0]}",
         *(f"  {line}" for line in before),
@@ -178,7 +175,7 @@ async def _set_up(cluster: SimulatedCluster) -> tuple[Client, CrashScenario, Key
 
 async def _read(cluster: SimulatedCluster) -> bytes:
     """Wait for a new leader and return the key's value."""
-    for _ in range(_TRIES_COUNT):
+    for _ in range(_MAX_ATTEMPTS):
         await asyncio.sleep(0.1)
         up = [server.url for server in cluster.servers if server.status == "up"]
         reader = await cluster.connect(name="reader", servers=up)

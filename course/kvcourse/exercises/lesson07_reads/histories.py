@@ -43,7 +43,11 @@ def classify_history(calls: Sequence[PriceCall]) -> str:
     """Return the strongest consistency model in `MODELS` that the history satisfies."""
     if linearize(calls) is not None:
         return LINEARIZABLE
-    guarantees = [MONOTONIC] * is_monotonic(calls) + [READ_YOUR_WRITES] * reads_own_writes(calls)
+    guarantees = []
+    if is_monotonic(calls):
+        guarantees.append(MONOTONIC)
+    if reads_own_writes(calls):
+        guarantees.append(READ_YOUR_WRITES)
     return ", ".join(guarantees) or NONE
 
 

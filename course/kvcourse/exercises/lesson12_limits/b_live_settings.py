@@ -6,12 +6,10 @@
 from kvcore.lab.checks.answers import solution
 from kvcore.lab.checks.quiz import Question, questionnaire
 
-NOTHING, OLD, ALL, REJECTED = (
-    "removes nothing",
-    "removes old values",
-    "removes everything",
-    "rejected",
-)
+NOTHING = "removes nothing"
+OLD = "removes old values"
+ALL = "removes everything"
+REJECTED = "rejected"
 ANSWERS = (NOTHING, OLD, ALL, REJECTED)
 
 CHANGES = {

@@ -66,7 +66,7 @@ def show_prints(run: ScenarioResult) -> None:
 def show_changes() -> None:
     """Show the line that each build changed, once 13b is passed or was attempted three times."""
     state = progress_file.exercise("13b")
-    if not state.passed and state.attempts < progress_file.TRIES_COUNT:
+    if not state.passed and state.attempts < progress_file.MIN_ATTEMPTS:
         print_message("The changes unlock after you pass 13b or make three attempts.")
         return
     for build, name in assign_changes().items():

@@ -39,10 +39,16 @@ def parse_history(text: str) -> list[Operation]:
                 0,
                 int(began),
                 None if end == ["unknown"] else int(end[1]),
-                "unknown" if end == ["unknown"] else "refused" if end[2:] else "ok",
+                _name_result(is_unknown=end == ["unknown"], is_refused="refused" in end),
             )
         )
     return operations
+
+
+def _name_result(*, is_unknown: bool, is_refused: bool) -> OperationResult:
+    if is_unknown:
+        return "unknown"
+    return "refused" if is_refused else "ok"
 
 
 def format_history(operations: Sequence[Operation]) -> list[str]:
@@ -56,7 +62,7 @@ def format_history(operations: Sequence[Operation]) -> list[str]:
     return lines
 
 
-def draw_misjudged(operations: Sequence[Operation], *, expected: bool) -> Picture:
+def draw_misclassified(operations: Sequence[Operation], *, expected: bool) -> Picture:
     """Draw a history for which the learner's checker did not return `expected`."""
     timed = [
         replace(op, began=to_timestamp(op.began), ended=op.ended and to_timestamp(op.ended))
@@ -107,7 +113,7 @@ def _assign_results(rng: Random, calls: list[tuple[int, int, int, str]]) -> list
             if not is_refused and (not is_unknown or rng.random() < 0.5):
                 value = written
             end = None if is_unknown else ended
-            result: OperationResult = "unknown" if is_unknown else "refused" if is_refused else "ok"
+            result = _name_result(is_unknown=is_unknown, is_refused=is_refused)
             operations.append(Operation(number, client, "put", "k", written, 0, began, end, result))
         else:
             read_value = rng.choice(values) if roll < _WRONG_SHARE else value

@@ -87,7 +87,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
             _run_test(body, seed, learner)
     return passed(
         "a killed, a paused and a partitioned leader, lost renewals, a server crash, a restart of all servers, "
-        f"and random faults with {count} seed{'s' * (count != 1)}"
+        f"and random faults with {count} {'seed' if count == 1 else 'seeds'}"
     )
 
 
@@ -140,7 +140,8 @@ def _reject_failure(failure: ScenarioFailure, learner: Any) -> NoReturn:
         if not isinstance(cause, nats.errors.Error | TimeoutError):
             raise cause
         line = format_error_line(cause, find_source_files(learner))
-        observed += f" at {line}" * bool(line)
+        if line:
+            observed += f" at {line}"
     injected = (
         f"{entry.source} {entry.text}" for entry in failure.timeline if entry.kind == "fault"
     )

@@ -241,7 +241,7 @@ async def partition_leader(election: Election, first: Tenure) -> None:
     await lease
     name = first.process.name
     if first in election.job.running:
-        delay = f"; its last ack took {_SLOW_ACK_SECONDS:g} s" * has_renewal
+        delay = f"; its last ack took {_SLOW_ACK_SECONDS:g} s" if has_renewal else ""
         observed = f"{name} was partitioned, and ran the job after its lease expired{delay}"
         raise NoLeaseError(observed, name)
     second = await election.expect_leader(f"{name}'s lease expired")

@@ -197,10 +197,8 @@ def _find_violation(
                 f"{name} went back to an older release",
                 "services apply releases in revision order",
             )
-    unhealthy, limit = (
-        at_most(runs, fleet.clock()).get("unhealthy", 0),
-        MAX_UNHEALTHY.get(config["version"], 0),
-    )
+    unhealthy = at_most(runs, fleet.clock()).get("unhealthy", 0)
+    limit = MAX_UNHEALTHY.get(config["version"], 0)
     if unhealthy > limit:
         return (
             "spreads_bad_release",
@@ -217,12 +215,10 @@ def _find_violation(
     lagging = [name for name, service in fleet.services.items() if service.version != expected]
     if lagging:
         version = fleet.services[lagging[0]].version
-        return (
-            "never_catches_up",
-            f"{lagging[0]} runs v{version}"
-            + f", and {len(lagging) - 1} more lag" * (len(lagging) > 1),
-            f"every service runs v{expected}",
-        )
+        observed = f"{lagging[0]} runs v{version}"
+        if len(lagging) > 1:
+            observed += f", and {len(lagging) - 1} more lag"
+        return "never_catches_up", observed, f"every service runs v{expected}"
     return None
 
 
