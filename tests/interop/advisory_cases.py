@@ -102,14 +102,14 @@ async def stream_actions(r: Recorder) -> None:
     await collector.record_events("a refused change", 1)
     await t.put("a", "b")
     await collector.record_events("two messages", 0)
-    for verb, body in (
+    for endpoint, body in (
         ("STREAM.MSG.GET", {"seq": 1}),
         ("STREAM.MSG.DELETE", {"seq": 1}),
         ("STREAM.PURGE", None),
         ("STREAM.INFO", None),
     ):
-        await t.ask(verb, f"{verb}.AS", body)
-        await collector.record_events(verb, verb != "STREAM.MSG.GET")
+        await t.ask(endpoint, f"{endpoint}.AS", body)
+        await collector.record_events(endpoint, endpoint != "STREAM.MSG.GET")
     await t.durable("c")
     await collector.record_events("a consumer", 2)
     collector.ignores_deletions = True
@@ -155,7 +155,7 @@ async def consumer_actions(r: Recorder) -> None:
 
 
 @case
-async def a_pause_that_ends_by_itself(r: Recorder) -> None:
+async def pause_expires(r: Recorder) -> None:
     t, collector = await start_collector(r, "AP")
     await t.make()
     await t.durable("c")
@@ -171,7 +171,7 @@ async def a_pause_that_ends_by_itself(r: Recorder) -> None:
 
 
 @case
-async def what_becomes_of_messages(r: Recorder) -> None:
+async def delivery_advisories(r: Recorder) -> None:
     t, collector = await start_collector(r, "AM")
     await t.make()
     await t.durable("c", ack_wait=300 * MS, max_deliver=2, sample_freq="100%")

@@ -38,9 +38,9 @@ class RecordingStreamClient:
     received: dict[str, list[Msg]] = field(default_factory=dict)
     request_count: int = 0
 
-    async def ask(self, call: str, verb: str, body: object = None) -> dict:
+    async def ask(self, call: str, endpoint: str, body: object = None) -> dict:
         payload = b"" if body is None else json.dumps(body).encode()
-        message = await self.r.nc.request(f"$JS.API.{verb}", payload, timeout=CALL_S)
+        message = await self.r.nc.request(f"$JS.API.{endpoint}", payload, timeout=CALL_S)
         answer = json.loads(message.data)
         self.request_count += 1
         self.r.note(f"{self.request_count} {call}", answer)
@@ -56,8 +56,8 @@ class RecordingStreamClient:
 
     async def create(self, call: str, name: str, action: str = "", **config: object) -> dict:
         body = {"stream_name": self.stream, "config": config, "action": action}
-        verb = "DURABLE.CREATE" if config.get("durable_name") else "CREATE"
-        return await self.ask(call, f"CONSUMER.{verb}.{self.stream}.{name}", body)
+        endpoint = "DURABLE.CREATE" if config.get("durable_name") else "CREATE"
+        return await self.ask(call, f"CONSUMER.{endpoint}.{self.stream}.{name}", body)
 
     async def durable(self, name: str, **config: object) -> dict:
         fields = {"durable_name": name, "ack_policy": "explicit", **config}
@@ -264,7 +264,7 @@ async def pulling(r: Recorder) -> None:
     await t.pull("c", "PU_i", beats)
     await t.receive("beats, then time out", "PU_i", 3)
     await t.pull("c", "PU_i", {**beats, "idle_heartbeat": 600 * MS})
-    await t.receive("beats too seldom", "PU_i", 1)
+    await t.receive("heartbeat too long", "PU_i", 1)
     await t.info("at the end", "c")
 
 
@@ -414,7 +414,7 @@ async def interest(r: Recorder) -> None:
     t = RecordingStreamClient(r, "IN")
     await t.make(retention="interest")
     await t.put("a")
-    await t.state("nobody wants it")
+    await t.state("no interest")
     await t.durable("one")
     await t.durable("two", filter_subject="IN.b")
     await t.put("a", "b", "c", "b")
@@ -494,7 +494,7 @@ async def starting_points(r: Recorder) -> None:
 
 
 @case
-async def ephemerals_go(r: Recorder) -> None:
+async def ephemerals_expire(r: Recorder) -> None:
     t = RecordingStreamClient(r, "EG")
     await t.make()
     await t.put("a")
@@ -535,13 +535,13 @@ async def pauses(r: Recorder) -> None:
     await t.ask("resume", "CONSUMER.PAUSE.PS.c", {"pause_until": never})
     await t.pull("c", "PS_i", {"batch": 1, "expires": 300 * MS})
     await t.receive("one", "PS_i", 1)
-    await t.ask("pause in vain", "CONSUMER.PAUSE.PS.c")
+    await t.ask("pause without a body", "CONSUMER.PAUSE.PS.c")
     await t.info("resumed", "c")
     await t.durable("born", pause_until=then, deliver_subject="PS_d")
 
 
 @case
-async def nats_pys_own_calls(r: Recorder) -> None:
+async def nats_py_calls(r: Recorder) -> None:
     t = RecordingStreamClient(r, "PY")
     await t.make()
     await t.put("a", "b", "c", "d")
@@ -558,7 +558,7 @@ async def nats_pys_own_calls(r: Recorder) -> None:
     last = await sub.fetch(5, timeout=0.5)
     r.note("fewer than asked", [_describe_message(message) for message in last])
     await r("in progress", last[0].in_progress())
-    await r("fetch in vain", sub.fetch(1, timeout=0.3))
+    await r("fetch times out", sub.fetch(1, timeout=0.3))
     await t.quiet()
     await t.info("pulled", "pull")
     await r("unsubscribe", sub.unsubscribe())

@@ -4,10 +4,10 @@ Each entry masks one field in the output of some commands. `test_cli_transcripts
 entry is unused.
 """
 
-from tests.interop.check_families import CHECK_DIFFERENCES
-from tests.interop.consumer_family import CONSUMER_DIFFERENCES
-from tests.interop.server_family import SERVER_DIFFERENCES
-from tests.interop.stream_families import STREAM_DIFFERENCES
+from tests.interop.cli_check_scripts import CHECK_DIFFERENCES
+from tests.interop.cli_consumer_scripts import CONSUMER_DIFFERENCES
+from tests.interop.cli_server_scripts import SERVER_DIFFERENCES
+from tests.interop.cli_stream_scripts import STREAM_DIFFERENCES
 from tests.support.cli_transcript import Difference
 
 CLOCK = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d"
@@ -24,7 +24,7 @@ DIFFERENCES: tuple[Difference, ...] = (
     Difference(
         r"^kv (add|new|info|status|view|edit)",
         rf"^Information for Key-Value Store Bucket \S+ created (?P<time>{CLOCK})$",
-        "when the bucket was made",
+        "when the bucket was created",
     ),
     Difference(
         r"^kv get", rf"revision: \d+ created @ (?P<time>{CLOCK})$", "when the value was put"
@@ -32,13 +32,13 @@ DIFFERENCES: tuple[Difference, ...] = (
     Difference(
         r"^kv (history|revert|ls|list)|^stream ls",
         rf"│ (?P<time>{CLOCK}) │",
-        "when the value was put, when the bucket was made",
+        "when the value was put, when the bucket was created",
     ),
     Difference(r"^kv watch", rf"^\[(?P<time>{CLOCK})\] ", "when the value was put"),
     Difference(
         r"^stream (info|state)",
         rf"^(?:Information|State) for Stream \S+ created (?P<time>{CLOCK})$",
-        "when the stream was made",
+        "when the stream was created",
     ),
     Difference(
         r"^stream (info|state)",
@@ -48,7 +48,7 @@ DIFFERENCES: tuple[Difference, ...] = (
     Difference(
         r"^stream (info|state|get) .*--json",
         rf'"(?:created|first_ts|last_ts|ts|time)": "(?P<time>{ISO})"',
-        "when it was made, stored, asked",
+        "a timestamp",
     ),
     Difference(
         r"^stream get",
@@ -58,16 +58,16 @@ DIFFERENCES: tuple[Difference, ...] = (
     Difference(TABLE, rf"│ (?P<age>{AGE}) +│$", "how long ago the last value was put"),
     Difference(TABLE, r"(?P<rule>─{2,})", "as wide as the age in its column"),
     Difference(TABLE, r"(?P<pad> +)(?=│)", "as wide as the age in its column"),
-    Difference(TABLE, r"^│(?P<margin> {2,})", "the title stands in the middle of the table"),
+    Difference(TABLE, r"^│(?P<margin> {2,})", "the title is centered"),
     Difference(
         r"^(kv (add|info|edit)|stream (info|state))",
         rf"Last Seen: (?P<age>never|1ns|{AGE})$",
-        "nats-server hears of an origin now and then, kvcore reads it where it stands",
+        "nats-server gets periodic heartbeats from an origin; kvcore reads it directly",
     ),
     Difference(
         r"^stream get",
         r"Nats-Stream-Source: \S+ \d+ \S+ \S+ \S+ (?P<life>\w{8})$",
-        "made by chance there, a digest here",
+        "random on nats-server, a digest on kvcore",
     ),
     # Server identity.
     Difference(
@@ -79,7 +79,9 @@ DIFFERENCES: tuple[Difference, ...] = (
         r"^account info", r"Connected Address: 127\.0\.0\.1:(?P<port>\d+)$", "a free port too"
     ),
     Difference(
-        r"^account info", r"Connected Server ID: (?P<id>[A-Z0-9]{56})$", "made by chance at start"
+        r"^account info",
+        r"Connected Server ID: (?P<id>[A-Z0-9]{56})$",
+        "chosen randomly at startup",
     ),
     Difference(
         r"^account info",
@@ -99,7 +101,7 @@ DIFFERENCES: tuple[Difference, ...] = (
     Difference(
         r"^account info",
         r"Client ID: (?P<id>\d+)$",
-        "nats-server takes ids for clients of its own, inside it",
+        "nats-server also assigns IDs to its internal clients",
     ),
     # Measurements.
     Difference(r"^rtt", rf": (?P<rtt>{AGE})$", "measured"),

@@ -27,7 +27,7 @@ CLIENTS = {
     "no name": {},
     "the application": {"user": "app", "pass": "a"},
     "the system": {"user": "admin", "pass": "s"},
-    "a stranger": {"user": "eve", "pass": "x"},
+    "an unknown user": {"user": "eve", "pass": "x"},
 }
 
 

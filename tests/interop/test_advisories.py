@@ -24,12 +24,12 @@ pytestmark = pytest.mark.nats
 
 ALLOWED = (
     Allowed(
-        "", r"(.*\.)?(created|ts|first_ts|last_ts|last_active|time|pause_remaining)", "a moment"
+        "", r"(.*\.)?(created|ts|first_ts|last_ts|last_active|time|pause_remaining)", "a timestamp"
     ),
-    Allowed("published events", r".*\.(timestamp|start|ack_time)", "a moment"),
+    Allowed("published events", r".*\.(timestamp|start|ack_time)", "a timestamp"),
     Allowed("", r"(.*\.)?metadata\._nats\.ver", "kvcore reports the version of its features"),
     Allowed("", r"(.*\.)?metadata\._nats\.level", "kvcore has the JetStream API of level 1"),
-    Allowed("that_ends.*short pause", r"(.*\.)?pause_until", "two seconds from now"),
+    Allowed("pause_expires.*short pause", r"(.*\.)?pause_until", "two seconds from now"),
     Allowed(
         "published events", r".*\.client\.host", "the simulator's clients have names for addresses"
     ),
@@ -37,7 +37,7 @@ ALLOWED = (
 
 
 @cache
-def facts_of(kind: str, case: str) -> tuple[Fact, ...]:
+def record_facts(kind: str, case: str) -> tuple[Fact, ...]:
     """Run one case on a server of this kind, and return the recorded facts."""
     cases = {case: ADVISORY_CASES[case]}
     if kind == "simulator":
@@ -57,13 +57,13 @@ def facts_of(kind: str, case: str) -> tuple[Fact, ...]:
 @pytest.mark.parametrize("case", ADVISORY_CASES)
 def test_advisories_match_nats_server(case: str, server: str) -> None:
     require("go")
-    found = compare(facts_of(server, case), facts_of("nats-server", case), ALLOWED)
+    found = compare(record_facts(server, case), record_facts("nats-server", case), ALLOWED)
     assert not found, f"{len(found)} facts differ:\n" + "\n".join(found)
 
 
 def test_every_allowed_difference_of_an_advisory_is_needed() -> None:
     require("go")
-    facts = [fact for case in ADVISORY_CASES for fact in facts_of("nats-server", case)]
+    facts = [fact for case in ADVISORY_CASES for fact in record_facts("nats-server", case)]
     left = unused(facts, ALLOWED)
     assert not left, f"remove: {left}"
 

@@ -1,9 +1,9 @@
 """The official CLI prints the same output for kvcore as for nats-server.
 
-Each command family runs on a new server of each kind. `differences.py` lists the allowed
+Each CLI script runs on a new server of each kind. `differences.py` lists the allowed
 differences, and each entry must be used.
 
-nats-server iterates over Go maps, so some listings have a random order. On a mismatch the family is
+nats-server iterates over Go maps, so some listings have a random order. On a mismatch the script is
 rerun on nats-server, and kvcore's output must match one of the runs.
 """
 
@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.interop.cli_scripts import CONFIGS, SCRIPTS
 from tests.interop.differences import DIFFERENCES
-from tests.interop.families import CONFIGS, FAMILIES
 from tests.support.cli_transcript import CliRecorder, Masks, TranscriptEntry, compare
 from tests.support.require import require
 from tests.support.servers import running
@@ -26,33 +26,33 @@ CONCURRENCY = 4
 MAX_RERUNS = 4  # five runs miss one of two orders with probability 1/32
 
 
-def _record_transcript(family: str, kind: str) -> list[TranscriptEntry]:
-    config = CONFIGS.get(family)
+def _record_transcript(script: str, kind: str) -> list[TranscriptEntry]:
+    config = CONFIGS.get(script)
     with (
         tempfile.TemporaryDirectory(prefix="kvcore-home-") as home,
         running(kind, config=config) as server,
     ):
-        return CliRecorder(server, Path(home)).type(FAMILIES[family])
+        return CliRecorder(server, Path(home)).type(SCRIPTS[script])
 
 
 class Transcriber:
-    """A background runner for command families. `of` waits for a family's two transcripts."""
+    """A background runner for CLI scripts. `of` waits for a script's two transcripts."""
 
     def __init__(self) -> None:
         self._pool = ThreadPoolExecutor(CONCURRENCY)
-        slowest_first = sorted(FAMILIES, key=lambda family: family != "ttl")
+        slowest_first = sorted(SCRIPTS, key=lambda script: script != "ttl")
         self._sides: dict[
             str, tuple[Future[list[TranscriptEntry]], Future[list[TranscriptEntry]]]
         ] = {
-            family: (
-                self._pool.submit(_record_transcript, family, "kvcore"),
-                self._pool.submit(_record_transcript, family, "nats-server"),
+            script: (
+                self._pool.submit(_record_transcript, script, "kvcore"),
+                self._pool.submit(_record_transcript, script, "nats-server"),
             )
-            for family in slowest_first
+            for script in slowest_first
         }
 
-    def of(self, family: str) -> tuple[list[TranscriptEntry], list[TranscriptEntry]]:
-        ours, theirs = self._sides[family]
+    def of(self, script: str) -> tuple[list[TranscriptEntry], list[TranscriptEntry]]:
+        ours, theirs = self._sides[script]
         return ours.result(), theirs.result()
 
     def close(self) -> None:
@@ -67,14 +67,14 @@ def transcriber() -> Iterator[Transcriber]:
     transcriber.close()
 
 
-@pytest.mark.parametrize("family", FAMILIES)
-def test_output_and_exit_codes_match_nats_server(transcriber: Transcriber, family: str) -> None:
-    ours, theirs = transcriber.of(family)
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_output_and_exit_codes_match_nats_server(transcriber: Transcriber, script: str) -> None:
+    ours, theirs = transcriber.of(script)
     found = compare(ours, theirs, Masks(DIFFERENCES))
     for _ in range(MAX_RERUNS):
         if not found or len(ours) != len(theirs):
             break
-        again = _record_transcript(family, "nats-server")
+        again = _record_transcript(script, "nats-server")
         theirs = _pick_matching(ours, theirs, again)
         found = compare(ours, theirs, Masks(DIFFERENCES))
     assert not found, f"{len(found)} commands differ:\n" + "\n".join(found)
@@ -94,8 +94,8 @@ def _differ(one: TranscriptEntry, other: TranscriptEntry) -> list[str]:
 
 def test_every_listed_difference_is_needed(transcriber: Transcriber) -> None:
     unused = set(DIFFERENCES)
-    for family in FAMILIES:
-        for side in transcriber.of(family):
+    for script in SCRIPTS:
+        for side in transcriber.of(script):
             masks = Masks(DIFFERENCES)
             for entry in side:
                 masks.entry(entry)

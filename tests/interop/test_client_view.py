@@ -8,23 +8,23 @@ import pytest
 from tests.interop.client_view import (
     DOCUMENT,
     PERMITTED,
-    differing,
-    document,
-    recorded,
-    unlisted,
+    check_allow_list,
+    find_differences,
+    load_recording,
+    render_document,
 )
 from tests.support.client_view import Rows
 
 
 @pytest.fixture(scope="module")
 def record() -> dict[str, Rows]:
-    return {kind: recorded(kind) for kind in ("kvcore", "nats-server")}
+    return {kind: load_recording(kind) for kind in ("kvcore", "nats-server")}
 
 
 def test_recorded_differences_match_allow_list(record):
-    found = differing(record["kvcore"], record["nats-server"])
-    assert unlisted(found, PERMITTED) == []
+    found = find_differences(record["kvcore"], record["nats-server"])
+    assert check_allow_list(found, PERMITTED) == []
 
 
 def test_document_matches_recording(record):
-    assert DOCUMENT.read_text() == document(record["kvcore"], record["nats-server"])
+    assert DOCUMENT.read_text() == render_document(record["kvcore"], record["nats-server"])

@@ -94,10 +94,10 @@ REFUSED: list[tuple[str, object]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize(("verb", "body"), REFUSED, ids=str)
-def test_api_errors_match_nats_server(both, verb, body):
-    user = "sys" if verb.startswith(("META.", "SERVER.")) else "app"
-    ours, theirs = (both[kind].ask("n2", verb, body, user=user) for kind in KINDS)
+@pytest.mark.parametrize(("endpoint", "body"), REFUSED, ids=str)
+def test_api_errors_match_nats_server(both, endpoint, body):
+    user = "sys" if endpoint.startswith(("META.", "SERVER.")) else "app"
+    ours, theirs = (both[kind].ask("n2", endpoint, body, user=user) for kind in KINDS)
     assert theirs is not None
     assert "error" in theirs
     assert ours == theirs
@@ -105,10 +105,10 @@ def test_api_errors_match_nats_server(both, verb, body):
 
 @pytest.mark.parametrize("at", ["n1", "n2", "n3"])
 @pytest.mark.parametrize(
-    "verb", ["STREAM.INFO.S1", "STREAM.INFO.S3", "CONSUMER.INFO.S3.c", "STREAM.NAMES"]
+    "endpoint", ["STREAM.INFO.S1", "STREAM.INFO.S3", "CONSUMER.INFO.S3.c", "STREAM.NAMES"]
 )
-def test_reply_keys_match_nats_server_on_every_server(both, verb, at):
-    ours, theirs = (both[kind].ask(at, verb) for kind in KINDS)
+def test_reply_keys_match_nats_server_on_every_server(both, endpoint, at):
+    ours, theirs = (both[kind].ask(at, endpoint) for kind in KINDS)
     assert ours is not None
     assert theirs is not None
     assert list(ours) == list(theirs) or sorted(ours) == sorted(theirs)

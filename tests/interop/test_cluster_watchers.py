@@ -1,6 +1,6 @@
 """Watchers in three clients receive every update exactly once across a failover.
 
-The CLI stands for the Go client. The fault hits the bucket's leader or the server that the watcher
+The CLI represents the Go client. The fault hits the bucket's leader or the server that the watcher
 is connected to. Recovery time is measured in the simulator tests, in virtual time.
 """
 
@@ -175,7 +175,7 @@ def test_watcher_receives_every_update_once_across_failover(servers, how, client
 
     try:
         eventually(put)
-        eventually(shows_all, what="what was there, or came first")
+        eventually(shows_all, what="the initial values")
         if killed:
             servers.kill(killed)
         else:

@@ -21,8 +21,8 @@ pytestmark = [pytest.mark.nats, pytest.mark.serial]  # pulls and acks expire in 
 
 
 ALLOWED = (
-    Allowed("", r"(.*\.)?(created|ts|first_ts|last_ts|last_active)", "a moment"),
-    Allowed("pauses", r"pause_remaining", "a moment"),
+    Allowed("", r"(.*\.)?(created|ts|first_ts|last_ts|last_active)", "a timestamp"),
+    Allowed("pauses", r"pause_remaining", "a timestamp"),
     Allowed("", r"config\.metadata\._nats\.ver", "kvcore reports the version of its features"),
     Allowed("", r"config\.metadata\._nats\.level", "kvcore has the JetStream API of level 1"),
     Allowed(
@@ -34,7 +34,7 @@ ALLOWED = (
 
 
 @cache
-def facts_of(kind: str, case: str) -> tuple[Fact, ...]:
+def record_facts(kind: str, case: str) -> tuple[Fact, ...]:
     """Run one case on a server of this kind, and return the recorded facts."""
     cases = {case: CONSUMER_CASES[case]}
     if kind == "simulator":
@@ -54,14 +54,14 @@ def facts_of(kind: str, case: str) -> tuple[Fact, ...]:
 @pytest.mark.parametrize("case", CONSUMER_CASES)
 def test_consumer_behavior_matches_nats_server(case: str, server: str) -> None:
     require("go")
-    theirs = facts_of("nats-server", case)
+    theirs = record_facts("nats-server", case)
     assert theirs
-    found = compare(facts_of(server, case), theirs, ALLOWED)
+    found = compare(record_facts(server, case), theirs, ALLOWED)
     assert not found, f"{len(found)} facts differ:\n" + "\n".join(found)
 
 
 @cache
-def facts_over_a_restart(kind: str, tmp: Path) -> tuple[Fact, ...]:
+def record_facts_across_restart(kind: str, tmp: Path) -> tuple[Fact, ...]:
     """Return the consumer facts recorded before and after a server restart."""
     facts: list[Fact] = []
 
@@ -83,13 +83,13 @@ def test_consumer_state_after_restart_matches_nats_server(
 ) -> None:
     require("go")
     tmp = tmp_path_factory.mktemp("stores")
-    ours, theirs = (facts_over_a_restart(kind, tmp) for kind in ("kvcore", "nats-server"))
+    ours, theirs = (record_facts_across_restart(kind, tmp) for kind in ("kvcore", "nats-server"))
     found = compare(ours, theirs, ALLOWED)
     assert not found, f"{len(found)} facts differ:\n" + "\n".join(found)
 
 
 def test_every_allowed_difference_of_a_consumer_is_needed() -> None:
     require("go")
-    facts = [fact for case in CONSUMER_CASES for fact in facts_of("nats-server", case)]
+    facts = [fact for case in CONSUMER_CASES for fact in record_facts("nats-server", case)]
     left = unused(facts, ALLOWED)
     assert not left, f"remove: {left}"

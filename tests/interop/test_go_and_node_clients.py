@@ -1,7 +1,7 @@
 """nats.go and @nats-io/kv get the same results from kvcore as from nats-server.
 
 Each program calls its library's entire key-value API on both servers, and the output is compared.
-`walk_differences.py` lists the allowed differences, and each entry must be used.
+`client_program_differences.py` lists the allowed differences, and each entry must be used.
 """
 
 import json
@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.walks import GO, NODE, Program, case_of
+from tests.interop.client_programs import GO, NODE, Program, case_of
 from tests.support.certificates import Authority
 from tests.support.cli_transcript import Masks, TranscriptEntry, compare
 from tests.support.servers import running

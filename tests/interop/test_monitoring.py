@@ -60,7 +60,7 @@ PATHS = {
     "accstatz": "/accstatz",
 }
 # Configurations, states and consumers are compared as STREAM.INFO and CONSUMER.INFO.
-_ELSEWHERE = ("config", "state", "consumer_detail")
+_COMPARED_SEPARATELY = ("config", "state", "consumer_detail")
 
 Json = Any
 
@@ -217,7 +217,9 @@ def names_in(found: Json, prefix: str = "") -> Iterator[str]:
     elif isinstance(found, dict):
         for key, value in found.items():
             yield prefix + key
-            if key not in _ELSEWHERE or (key == "config" and "account_details" not in prefix):
+            if key not in _COMPARED_SEPARATELY or (
+                key == "config" and "account_details" not in prefix
+            ):
                 yield from names_in(value, f"{prefix}{key}.")
 
 

@@ -12,7 +12,7 @@ import nats
 import pytest
 
 from kvcore.sim.simulation import Simulation
-from tests.interop.pycases import CASES, LAST_CASES
+from tests.interop.nats_py_cases import CASES, LAST_CASES
 from tests.support.call_records import Allowed, Case, Fact, compare, record, unused
 from tests.support.require import require
 from tests.support.servers import running
@@ -21,17 +21,17 @@ pytestmark = pytest.mark.nats
 
 
 ALLOWED = (
-    Allowed("", r"(.*\.)?(created|ts|first_ts|last_ts|time|timestamp|last_active)", "a moment"),
-    Allowed("whole_server: account", r"api\.total", "cases that wait ask as often as it takes"),
-    Allowed("whole_server: account", "consumers", "what clients leave goes in its own time"),
-    Allowed("direct", r"headers\.Nats-Time-Stamp", "a moment"),
+    Allowed("", r"(.*\.)?(created|ts|first_ts|last_ts|time|timestamp|last_active)", "a timestamp"),
+    Allowed("whole_server: account", r"api\.total", "the number of polls varies"),
+    Allowed("whole_server: account", "consumers", "abandoned consumers expire at varying times"),
+    Allowed("direct", r"headers\.Nats-Time-Stamp", "a timestamp"),
     Allowed(
         ", live$",
         r"\[\d+\]\.delta",
-        "how many wait behind a live update depends on how fast the consumer is just then",
+        "the pending count of a live update depends on the consumer's speed",
     ),
-    Allowed("consumer info", r"(config\.)?name", "the server picks a name by chance"),
-    Allowed("consumer info", r"config\.deliver_subject", "the client picks an inbox by chance"),
+    Allowed("consumer info", r"(config\.)?name", "the server picks a random name"),
+    Allowed("consumer info", r"config\.deliver_subject", "the client picks a random inbox"),
     Allowed(
         "",
         r"(stream_info\.)?config\.metadata\._nats\.ver",
@@ -53,7 +53,7 @@ async def _in_order(connect: Callable[[], Awaitable[nats.NATS]]) -> list[Fact]:
 
 
 @cache
-def facts_of(kind: str) -> tuple[Fact, ...]:
+def record_facts(kind: str) -> tuple[Fact, ...]:
     """Run all cases on a server of this kind, and return the recorded facts."""
     if kind == "simulator":
         with Simulation(seed=1, names=["interop"]) as simulation:
@@ -79,14 +79,14 @@ ALL: dict[str, Case] = {**CASES, **LAST_CASES}
 @pytest.mark.parametrize("case", ALL)
 def test_nats_py_results_match_nats_server(case: str, server: str) -> None:
     require("go")
-    theirs = _of(facts_of("nats-server"), case)
+    theirs = _of(record_facts("nats-server"), case)
     assert theirs
-    found = compare(_of(facts_of(server), case), theirs, ALLOWED)
+    found = compare(_of(record_facts(server), case), theirs, ALLOWED)
     assert not found, f"{len(found)} facts differ:\n" + "\n".join(found)
 
 
 def test_every_allowed_difference_is_needed() -> None:
     require("go")
     for kind in ("kvcore", "simulator", "nats-server"):
-        left = unused(facts_of(kind), ALLOWED)
+        left = unused(record_facts(kind), ALLOWED)
         assert not left, f"remove: {left}"

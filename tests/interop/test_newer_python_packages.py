@@ -27,7 +27,7 @@ def python(tmp_path_factory) -> str:
     return str(VirtualEnvironment(folder, *NEWER_CLIENTS, python=find_newer_python()).python)
 
 
-def walk(python: str, url: str) -> list[str]:
+def run_program(python: str, url: str) -> list[str]:
     """Run the client program against `url` and return its output lines."""
     environment = {k: v for k, v in os.environ.items() if k != "PYTHONPATH"}
     done = subprocess.run(
@@ -45,9 +45,9 @@ def walk(python: str, url: str) -> list[str]:
 def test_newer_python_client_results_match_nats_server(python):
     require("go")
     with running("nats-server") as server:
-        theirs = walk(python, server.url)
+        theirs = run_program(python, server.url)
     with running("kvcore") as server:
-        assert walk(python, server.url) == theirs
+        assert run_program(python, server.url) == theirs
     assert "put after purge: 9" in theirs
     assert "buckets: ['config', 'second']" in theirs
     assert theirs[-1] == "account: 1"

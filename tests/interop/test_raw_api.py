@@ -1,6 +1,6 @@
 """Raw JetStream API replies match nats-server's, field by field.
 
-`ALLOWED` lists fields whose values may differ. `OTHERWISE` lists requests that kvcore intentionally
+`ALLOWED` lists fields whose values may differ. `INTENTIONAL` lists requests that kvcore
 rejects or answers differently (see docs/differences.md). Unused entries fail.
 """
 
@@ -10,7 +10,7 @@ from functools import cache
 
 import pytest
 
-from tests.interop.rawcases import FAMILIES, RawApiRequest
+from tests.interop.raw_api_cases import SCRIPTS, RawApiRequest
 from tests.support.call_records import Allowed, Fact, compare, unused, walk
 from tests.support.raw_client import Delivery, RawClient
 from tests.support.require import require
@@ -24,16 +24,18 @@ ENDS = re.compile(rb"NATS/1\.0 (204|4\d\d|503)")
 
 LEVEL = "kvcore has the JetStream API of level 1"
 ALLOWED = (
-    Allowed("", r"(.*\.)?(created|ts|first_ts|last_ts|time)", "a moment"),
+    Allowed("", r"(.*\.)?(created|ts|first_ts|last_ts|time)", "a timestamp"),
     Allowed("", r"(.*\.)?_nats\.ver", "kvcore reports the version whose features it has"),
     Allowed("", r"(.*\.)?_nats\.level", LEVEL),
-    Allowed("", r"header\.Nats-Time-Stamp(\[\d+\])?|\[\d+\]\.header\.Nats-Time-Stamp", "a moment"),
-    Allowed(r"CONSUMER\.CREATE\.KV_b \{", r"(config\.)?name", "the server picks a name by chance"),
+    Allowed(
+        "", r"header\.Nats-Time-Stamp(\[\d+\])?|\[\d+\]\.header\.Nats-Time-Stamp", "a timestamp"
+    ),
+    Allowed(r"CONSUMER\.CREATE\.KV_b \{", r"(config\.)?name", "the server picks a random name"),
 )
 
-OTHERWISE = {
-    "$JS.API.STREAM.PURGE.KV_b nonsense": "nats-server purges everything when it can't read how",
-    "('Nats-TTL', '99999999999999999999')": "nats-server takes a TTL that no clock can hold",
+INTENTIONAL = {
+    "$JS.API.STREAM.PURGE.KV_b nonsense": "nats-server purges everything if the request is invalid",
+    "('Nats-TTL', '99999999999999999999')": "nats-server accepts a TTL that overflows",
     '"rate_limit_bps": 1000': "not supported, so it is refused rather than ignored",
 }
 
@@ -80,52 +82,52 @@ def label_request(number: int, request: RawApiRequest) -> str:
 
 
 def find_intentional_difference(call: str) -> str | None:
-    """Return the `OTHERWISE` entry that matches this call, if any."""
-    return next((part for part in OTHERWISE if part in call), None)
+    """Return the `INTENTIONAL` entry that matches this call, if any."""
+    return next((part for part in INTENTIONAL if part in call), None)
 
 
 @cache
-def facts_of(kind: str, family: str) -> tuple[Fact, ...]:
-    """Run one request family on a new server, and return the recorded facts."""
+def record_facts(kind: str, script: str) -> tuple[Fact, ...]:
+    """Run one request script on a new server, and return the recorded facts."""
     facts = []
     with running(kind) as server, RawClient(server.port, CONNECT) as wire:
-        for number, request in enumerate(FAMILIES[family]):
+        for number, request in enumerate(SCRIPTS[script]):
             call = label_request(number, request)
             if find_intentional_difference(call):
                 continue
-            facts += [Fact(family, call, *leaf) for leaf in walk(ask(wire, request))]
+            facts += [Fact(script, call, *leaf) for leaf in walk(ask(wire, request))]
     return tuple(facts)
 
 
-@pytest.mark.parametrize("family", FAMILIES)
-def test_api_replies_match_nats_server(family: str) -> None:
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_api_replies_match_nats_server(script: str) -> None:
     require("go")
-    found = compare(facts_of("kvcore", family), facts_of("nats-server", family), ALLOWED)
+    found = compare(record_facts("kvcore", script), record_facts("nats-server", script), ALLOWED)
     assert not found, f"{len(found)} facts differ:\n" + "\n".join(found)
 
 
 def test_every_allowed_difference_is_needed() -> None:
     require("go")
-    facts = [fact for family in FAMILIES for fact in facts_of("nats-server", family)]
+    facts = [fact for script in SCRIPTS for fact in record_facts("nats-server", script)]
     assert not unused(facts, ALLOWED)
 
 
-@pytest.mark.parametrize("part", OTHERWISE)
+@pytest.mark.parametrize("part", INTENTIONAL)
 def test_intentional_differences_still_exist(part: str) -> None:
     require("go")
     answers = {}
     for kind in ("kvcore", "nats-server"):
-        (family, number), *more = [
-            (family, number)
-            for family, requests in FAMILIES.items()
+        (script, number), *more = [
+            (script, number)
+            for script, requests in SCRIPTS.items()
             for number, request in enumerate(requests)
             if part in label_request(number, request)
         ]
         assert not more
         with running(kind) as server, RawClient(server.port, CONNECT) as wire:
-            for request in FAMILIES[family][:number]:
+            for request in SCRIPTS[script][:number]:
                 ask(wire, request)
-            answers[kind] = ask(wire, FAMILIES[family][number])
+            answers[kind] = ask(wire, SCRIPTS[script][number])
     assert "error" in answers["kvcore"]
     ours, theirs = ([*walk(answers[kind])] for kind in ("kvcore", "nats-server"))
     assert ours != theirs

@@ -12,9 +12,9 @@ import (
 
 type consumerConfig = jetstream.ConsumerConfig
 
-func (r *recorder) about(call string, info *jetstream.ConsumerInfo, err error) {
+func (r *recorder) noteConsumer(call string, info *jetstream.ConsumerInfo, err error) {
 	if err != nil {
-		r.did(call, err)
+		r.noteError(call, err)
 		return
 	}
 	r.note(call, map[string]any{
@@ -27,14 +27,14 @@ func (r *recorder) about(call string, info *jetstream.ConsumerInfo, err error) {
 
 func (r *recorder) batch(call string, batch jetstream.MessageBatch, err error) []jetstream.Msg {
 	if err != nil {
-		r.did(call, err)
+		r.noteError(call, err)
 		return nil
 	}
 	messages := drain(batch.Messages())
 	for _, message := range messages {
 		r.note(call, message, nil)
 	}
-	r.did(fmt.Sprintf("%s ended after %d", call, len(messages)), batch.Error())
+	r.noteError(fmt.Sprintf("%s ended after %d", call, len(messages)), batch.Error())
 	return messages
 }
 
@@ -42,15 +42,15 @@ func (r *recorder) batch(call string, batch jetstream.MessageBatch, err error) [
 func fetch(r *recorder) {
 	ctx, s := r.ctx, r.stream("fetch", 10)
 	c, err := s.CreateConsumer(ctx, consumerConfig{Durable: "d", AckPolicy: jetstream.AckExplicitPolicy})
-	r.did("CreateConsumer", err)
+	r.noteError("CreateConsumer", err)
 	batch, err := c.Fetch(3)
 	for _, message := range r.batch("Fetch(3)", batch, err) {
-		r.did("DoubleAck", message.DoubleAck(ctx))
+		r.noteError("DoubleAck", message.DoubleAck(ctx))
 	}
 	batch, err = c.FetchNoWait(5)
 	r.batch("FetchNoWait(5)", batch, err)
 	info, err := c.Info(ctx)
-	r.about("Info", info, err)
+	r.noteConsumer("Info", info, err)
 	batch, err = c.FetchBytes(90)
 	r.batch("FetchBytes(90)", batch, err)
 	batch, err = c.FetchBytes(5, jetstream.FetchMaxWait(200*time.Millisecond))
@@ -62,18 +62,18 @@ func fetch(r *recorder) {
 	batch, err = c.Fetch(5, jetstream.FetchMaxWait(100*time.Millisecond))
 	r.batch("Fetch(none left)", batch, err)
 	info, err = c.Info(ctx)
-	r.about("Info at the end", info, err)
+	r.noteConsumer("Info at the end", info, err)
 	batch, err = c.Fetch(0)
 	r.batch("Fetch(0)", batch, err)
 }
 
-// acks answers in each way. One message is out at a time, so that nothing overtakes an answer.
+// acks sends each kind of ack. One message is in flight at a time, which keeps the order fixed.
 func acks(r *recorder) {
 	ctx, s := r.ctx, r.stream("acks", 6)
 	c, err := s.CreateConsumer(ctx, consumerConfig{
 		Durable: "d", AckPolicy: jetstream.AckExplicitPolicy, MaxDeliver: 3, AckWait: time.Minute, MaxAckPending: 1,
 	})
-	r.did("CreateConsumer", err)
+	r.noteError("CreateConsumer", err)
 	next := func(call string) jetstream.Msg {
 		message, err := c.Next(jetstream.FetchMaxWait(5 * time.Second))
 		r.note("Next "+call, message, err)
@@ -82,48 +82,48 @@ func acks(r *recorder) {
 		}
 		return message
 	}
-	r.did("Ack", next("to Ack").Ack())
-	r.did("DoubleAck", next("to DoubleAck").DoubleAck(ctx))
+	r.noteError("Ack", next("to Ack").Ack())
+	r.noteError("DoubleAck", next("to DoubleAck").DoubleAck(ctx))
 	message := next("to Nak")
-	r.did("Nak", message.Nak())
-	r.did("Nak again", message.Nak())
-	r.did("Ack of naked", message.Ack())
-	r.did("NakWithDelay", next("after Nak").NakWithDelay(50*time.Millisecond))
+	r.noteError("Nak", message.Nak())
+	r.noteError("Nak again", message.Nak())
+	r.noteError("Ack of naked", message.Ack())
+	r.noteError("NakWithDelay", next("after Nak").NakWithDelay(50*time.Millisecond))
 	message = next("after NakWithDelay")
-	r.did("InProgress", message.InProgress())
-	r.did("Ack", message.Ack())
-	r.did("Term", next("to Term").Term())
-	r.did("TermWithReason", next("to TermWithReason").TermWithReason("no good"))
-	r.did("DoubleAck", next("last").DoubleAck(ctx))
+	r.noteError("InProgress", message.InProgress())
+	r.noteError("Ack", message.Ack())
+	r.noteError("Term", next("to Term").Term())
+	r.noteError("TermWithReason", next("to TermWithReason").TermWithReason("no good"))
+	r.noteError("DoubleAck", next("last").DoubleAck(ctx))
 	info, err := c.Info(ctx)
-	r.about("Info", info, err)
+	r.noteConsumer("Info", info, err)
 	c, err = s.CreateConsumer(ctx, consumerConfig{Durable: "all", AckPolicy: jetstream.AckAllPolicy})
-	r.did("CreateConsumer(ack all)", err)
+	r.noteError("CreateConsumer(ack all)", err)
 	batch, err := c.Fetch(4)
 	messages := r.batch("Fetch(4)", batch, err)
-	r.did("DoubleAck of all", messages[3].DoubleAck(ctx))
+	r.noteError("DoubleAck of all", messages[3].DoubleAck(ctx))
 	info, err = c.Info(ctx)
-	r.about("Info of ack all", info, err)
+	r.noteConsumer("Info of ack all", info, err)
 	c, err = s.CreateConsumer(ctx, consumerConfig{Durable: "none", AckPolicy: jetstream.AckNonePolicy, FilterSubject: "acks.1"})
-	r.did("CreateConsumer(ack none)", err)
+	r.noteError("CreateConsumer(ack none)", err)
 	batch, err = c.FetchNoWait(4)
 	r.batch("FetchNoWait(4)", batch, err)
 	info, err = c.Info(ctx)
-	r.about("Info of ack none", info, err)
+	r.noteConsumer("Info of ack none", info, err)
 }
 
-// consume goes on until it is stopped.
+// consume receives messages until it is stopped.
 func consume(r *recorder) {
 	ctx, s := r.ctx, r.stream("consume", 25)
 	c, err := s.CreateConsumer(ctx, consumerConfig{Durable: "d", FilterSubjects: []string{"consume.0", "consume.2"}})
-	r.did("CreateConsumer", err)
+	r.noteError("CreateConsumer", err)
 	found := make(chan string, 100)
 	consuming, err := c.Consume(func(message jetstream.Msg) {
 		about, _ := message.Metadata()
 		found <- fmt.Sprintf("%s=%s@%d", message.Subject(), message.Data(), about.Sequence.Stream)
 		_ = message.DoubleAck(ctx)
 	}, jetstream.PullMaxMessages(4))
-	r.did("Consume", err)
+	r.noteError("Consume", err)
 	var all []string
 	for len(all) < 17 {
 		select {
@@ -141,7 +141,7 @@ func consume(r *recorder) {
 		return err == nil && info.NumAckPending == 0
 	})
 	messages, err := c.Messages()
-	r.did("Messages", err)
+	r.noteError("Messages", err)
 	if _, err = r.js.Publish(ctx, "consume.0", []byte("late")); err != nil {
 		panic(err)
 	}
@@ -149,7 +149,7 @@ func consume(r *recorder) {
 	r.note("Messages.Next", message, err)
 	messages.Stop()
 	_, err = messages.Next()
-	r.did("Messages.Next after Stop", err)
+	r.noteError("Messages.Next after Stop", err)
 }
 
 // ordered reads a stream in order, without acks.
@@ -166,50 +166,50 @@ func ordered(r *recorder) {
 		{"headers only", jetstream.OrderedConsumerConfig{HeadersOnly: true}},
 	} {
 		c, err := s.OrderedConsumer(ctx, one.config)
-		r.did("OrderedConsumer "+one.name, err)
+		r.noteError("OrderedConsumer "+one.name, err)
 		batch, err := c.FetchNoWait(20)
 		r.batch("FetchNoWait "+one.name, batch, err)
 	}
 	_, err := r.js.OrderedConsumer(ctx, "no_stream", jetstream.OrderedConsumerConfig{})
-	r.did("OrderedConsumer(no stream)", err)
+	r.noteError("OrderedConsumer(no stream)", err)
 }
 
-// push has messages sent to it.
+// push uses a push consumer.
 func push(r *recorder) {
 	ctx, s := r.ctx, r.stream("push", 4)
 	c, err := s.CreatePushConsumer(ctx, consumerConfig{
 		Durable: "d", DeliverSubject: "push_here", AckPolicy: jetstream.AckExplicitPolicy, IdleHeartbeat: time.Second, FlowControl: true,
 	})
-	r.did("CreatePushConsumer", err)
+	r.noteError("CreatePushConsumer", err)
 	found := make(chan jetstream.Msg, 100)
 	consuming, err := c.Consume(func(message jetstream.Msg) { found <- message })
-	r.did("Consume", err)
+	r.noteError("Consume", err)
 	for range 4 {
 		select {
 		case message := <-found:
 			r.note("pushed", message, nil)
-			r.did("DoubleAck", message.DoubleAck(ctx))
+			r.noteError("DoubleAck", message.DoubleAck(ctx))
 		case <-ctx.Done():
 			panic("nothing more came")
 		}
 	}
 	info, err := c.Info(ctx)
-	r.about("Info", info, err)
+	r.noteConsumer("Info", info, err)
 	consuming.Stop()
 	_, err = s.Consumer(ctx, "d")
-	r.did("Consumer(push)", err)
+	r.noteError("Consumer(push)", err)
 }
 
-// consumers makes, changes, pauses, lists and removes consumers.
+// consumers creates, updates, pauses, lists and removes consumers.
 func consumers(r *recorder) {
 	ctx, s := r.ctx, r.stream("cons", 3)
 	add := func(call string, config consumerConfig) {
 		c, err := s.CreateConsumer(ctx, config)
 		if err != nil {
-			r.did("CreateConsumer "+call, err)
+			r.noteError("CreateConsumer "+call, err)
 			return
 		}
-		r.about("CreateConsumer "+call, c.CachedInfo(), nil)
+		r.noteConsumer("CreateConsumer "+call, c.CachedInfo(), nil)
 	}
 	add("plain", consumerConfig{Durable: "plain"})
 	add("same", consumerConfig{Durable: "plain"})
@@ -228,17 +228,17 @@ func consumers(r *recorder) {
 		SampleFrequency: "50%", Metadata: map[string]string{"a": "b"}, ReplayPolicy: jetstream.ReplayInstantPolicy,
 	})
 	c, err := s.UpdateConsumer(ctx, consumerConfig{Durable: "plain", Description: "changed", AckPolicy: jetstream.AckExplicitPolicy})
-	r.did("UpdateConsumer", err)
+	r.noteError("UpdateConsumer", err)
 	info, err := c.Info(ctx)
-	r.about("Info after UpdateConsumer", info, err)
+	r.noteConsumer("Info after UpdateConsumer", info, err)
 	_, err = s.UpdateConsumer(ctx, consumerConfig{Durable: "none"})
-	r.did("UpdateConsumer(missing)", err)
+	r.noteError("UpdateConsumer(missing)", err)
 	_, err = s.CreateOrUpdateConsumer(ctx, consumerConfig{Durable: "plain", MaxAckPending: 5, AckPolicy: jetstream.AckExplicitPolicy})
-	r.did("CreateOrUpdateConsumer", err)
+	r.noteError("CreateOrUpdateConsumer", err)
 	paused, err := s.PauseConsumer(ctx, "plain", time.Now().Add(time.Hour))
 	r.note("PauseConsumer", paused != nil && paused.Paused, err)
 	c, err = s.Consumer(ctx, "plain")
-	r.did("Consumer", err)
+	r.noteError("Consumer", err)
 	_, err = c.Next(jetstream.FetchMaxWait(100 * time.Millisecond))
 	r.note("Next while paused", errors.Is(err, context.DeadlineExceeded) || err != nil, nil)
 	paused, err = s.ResumeConsumer(ctx, "plain")
@@ -251,11 +251,11 @@ func consumers(r *recorder) {
 	for info := range lister.Info() {
 		r.note("ListConsumers", info.Name, nil)
 	}
-	r.did("ListConsumers", lister.Err())
+	r.noteError("ListConsumers", lister.Err())
 	_, err = s.Consumer(ctx, "none")
-	r.did("Consumer(missing)", err)
-	r.did("DeleteConsumer", s.DeleteConsumer(ctx, "plain"))
-	r.did("DeleteConsumer again", s.DeleteConsumer(ctx, "plain"))
+	r.noteError("Consumer(missing)", err)
+	r.noteError("DeleteConsumer", s.DeleteConsumer(ctx, "plain"))
+	r.noteError("DeleteConsumer again", s.DeleteConsumer(ctx, "plain"))
 	_, err = r.js.CreateConsumer(ctx, "no_stream", consumerConfig{Durable: "d"})
-	r.did("CreateConsumer(no stream)", err)
+	r.noteError("CreateConsumer(no stream)", err)
 }

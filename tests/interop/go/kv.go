@@ -10,7 +10,7 @@ import (
 
 type config = jetstream.KeyValueConfig
 
-// manage makes, changes, finds and removes buckets.
+// manage creates, updates, finds and removes buckets.
 func manage(r *recorder) {
 	js, ctx := r.js, r.ctx
 	kv, err := js.KeyValue(ctx, "m_none")
@@ -54,23 +54,23 @@ func manage(r *recorder) {
 	status, err = kv.Status(ctx)
 	r.note("Status after CreateOrUpdateKeyValue", status, err)
 	_, err = js.CreateOrUpdateKeyValue(ctx, config{Bucket: "m_b", History: 65})
-	r.did("CreateOrUpdateKeyValue(history 65)", err)
+	r.noteError("CreateOrUpdateKeyValue(history 65)", err)
 	_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "KV_m_odd", Subjects: []string{"m.odd"}})
-	r.did("CreateStream(KV_m_odd)", err)
+	r.noteError("CreateStream(KV_m_odd)", err)
 	_, err = js.KeyValue(ctx, "m_odd")
-	r.did("KeyValue(no bucket)", err)
-	r.did("DeleteKeyValue", js.DeleteKeyValue(ctx, "m_b"))
-	r.did("DeleteKeyValue(missing)", js.DeleteKeyValue(ctx, "m_b"))
-	r.did("DeleteKeyValue(bad name)", js.DeleteKeyValue(ctx, "m.b"))
-	r.did("DeleteKeyValue(m_a)", js.DeleteKeyValue(ctx, "m_a"))
+	r.noteError("KeyValue(no bucket)", err)
+	r.noteError("DeleteKeyValue", js.DeleteKeyValue(ctx, "m_b"))
+	r.noteError("DeleteKeyValue(missing)", js.DeleteKeyValue(ctx, "m_b"))
+	r.noteError("DeleteKeyValue(bad name)", js.DeleteKeyValue(ctx, "m.b"))
+	r.noteError("DeleteKeyValue(m_a)", js.DeleteKeyValue(ctx, "m_a"))
 	_, err = js.KeyValue(ctx, "m_a")
-	r.did("KeyValue(deleted)", err)
+	r.noteError("KeyValue(deleted)", err)
 	_, err = kv.Get(ctx, "k")
-	r.did("Get(deleted bucket)", err)
+	r.noteError("Get(deleted bucket)", err)
 	_, err = kv.Put(ctx, "k", nil)
-	r.did("Put(deleted bucket)", err)
+	r.noteError("Put(deleted bucket)", err)
 	_, err = kv.Status(ctx)
-	r.did("Status(deleted bucket)", err)
+	r.noteError("Status(deleted bucket)", err)
 }
 
 // buckets sets each option of a bucket and reads it back.
@@ -166,34 +166,34 @@ func changes(r *recorder) {
 	update("ahead", "k", 99)
 	update("missing", "none", 1)
 	update("as create", "other", 0)
-	r.did("Delete", kv.Delete(ctx, "k"))
+	r.noteError("Delete", kv.Delete(ctx, "k"))
 	entry, err := kv.Get(ctx, "k")
 	r.note("Get deleted", entry, err)
 	entry, err = kv.GetRevision(ctx, "k", 4)
 	r.note("GetRevision of the delete", entry, err)
 	update("deleted, stale", "k", 2)
 	update("deleted", "k", 4)
-	r.did("Delete again", kv.Delete(ctx, "k"))
+	r.noteError("Delete again", kv.Delete(ctx, "k"))
 	create("deleted", "k")
-	r.did("Delete(LastRevision stale)", kv.Delete(ctx, "k", jetstream.LastRevision(1)))
-	r.did("Delete(LastRevision)", kv.Delete(ctx, "k", jetstream.LastRevision(7)))
-	r.did("Delete never there", kv.Delete(ctx, "never"))
-	r.did("Delete(PurgeTTL)", kv.Delete(ctx, "k", jetstream.PurgeTTL(time.Hour)))
-	r.did("Delete bad key", kv.Delete(ctx, "a b"))
+	r.noteError("Delete(LastRevision stale)", kv.Delete(ctx, "k", jetstream.LastRevision(1)))
+	r.noteError("Delete(LastRevision)", kv.Delete(ctx, "k", jetstream.LastRevision(7)))
+	r.noteError("Delete never there", kv.Delete(ctx, "never"))
+	r.noteError("Delete(PurgeTTL)", kv.Delete(ctx, "k", jetstream.PurgeTTL(time.Hour)))
+	r.noteError("Delete bad key", kv.Delete(ctx, "a b"))
 	entries, err := kv.History(ctx, "k")
 	r.note("History before Purge", entries, err)
-	r.did("Purge(LastRevision stale)", kv.Purge(ctx, "k", jetstream.LastRevision(1)))
-	r.did("Purge(LastRevision)", kv.Purge(ctx, "k", jetstream.LastRevision(8)))
+	r.noteError("Purge(LastRevision stale)", kv.Purge(ctx, "k", jetstream.LastRevision(1)))
+	r.noteError("Purge(LastRevision)", kv.Purge(ctx, "k", jetstream.LastRevision(8)))
 	entries, err = kv.History(ctx, "k")
 	r.note("History after Purge", entries, err)
 	entry, err = kv.Get(ctx, "k")
 	r.note("Get purged", entry, err)
 	create("purged", "k")
-	r.did("Purge", kv.Purge(ctx, "k"))
-	r.did("Purge again", kv.Purge(ctx, "k"))
-	r.did("Purge never there", kv.Purge(ctx, "never2"))
-	r.did("Purge(PurgeTTL) without markers", kv.Purge(ctx, "k", jetstream.PurgeTTL(time.Hour)))
-	r.did("Purge bad key", kv.Purge(ctx, "a b"))
+	r.noteError("Purge", kv.Purge(ctx, "k"))
+	r.noteError("Purge again", kv.Purge(ctx, "k"))
+	r.noteError("Purge never there", kv.Purge(ctx, "never2"))
+	r.noteError("Purge(PurgeTTL) without markers", kv.Purge(ctx, "k", jetstream.PurgeTTL(time.Hour)))
+	r.noteError("Purge bad key", kv.Purge(ctx, "a b"))
 	number, err := kv.Create(ctx, "t", []byte("v"), jetstream.KeyTTL(time.Hour))
 	r.note("Create(KeyTTL) without markers", number, err)
 	create("bad key", "a..b")
@@ -202,7 +202,7 @@ func changes(r *recorder) {
 	r.note("Status", status, err)
 }
 
-// limits meets the bounds of a bucket.
+// limits exceeds the limits of a bucket.
 func limits(r *recorder) {
 	ctx, kv := r.ctx, r.bucket(config{Bucket: "l_sized", MaxValueSize: 10})
 	for _, value := range []string{"0123456789", "0123456789a"} {
@@ -218,8 +218,8 @@ func limits(r *recorder) {
 	}
 	number, err = kv.PutString(ctx, "a", strings.Repeat("0123456789", 4))
 	r.note("Put longer in 150 bytes", number, err)
-	r.did("Delete in 150 bytes", kv.Delete(ctx, "a"))
-	r.did("Purge in 150 bytes", kv.Purge(ctx, "a"))
+	r.noteError("Delete in 150 bytes", kv.Delete(ctx, "a"))
+	r.noteError("Purge in 150 bytes", kv.Purge(ctx, "a"))
 	status, err := kv.Status(ctx)
 	r.note("Status", status, err)
 	small := r.bucket(config{Bucket: "l_shrunk", History: 5})
@@ -232,7 +232,7 @@ func limits(r *recorder) {
 	r.note("History after UpdateKeyValue", entries, err)
 }
 
-// purgeDeletes clears markers away.
+// purgeDeletes removes delete markers.
 func purgeDeletes(r *recorder) {
 	ctx, kv := r.ctx, r.bucket(config{Bucket: "purge_deletes", History: 5})
 	fill := func() {
@@ -240,11 +240,11 @@ func purgeDeletes(r *recorder) {
 			r.put(kv, key, "1")
 			r.put(kv, key, "2")
 		}
-		r.did("Delete", kv.Delete(ctx, "a"))
-		r.did("Purge", kv.Purge(ctx, "b"))
+		r.noteError("Delete", kv.Delete(ctx, "a"))
+		r.noteError("Purge", kv.Purge(ctx, "b"))
 	}
 	look := func(call string, err error) {
-		r.did(call, err)
+		r.noteError(call, err)
 		for _, key := range []string{"a", "b", "c"} {
 			entries, err := kv.History(ctx, key)
 			r.note("History "+key+" after "+call, entries, err)
@@ -262,16 +262,16 @@ func purgeDeletes(r *recorder) {
 	look("PurgeDeletes(any age)", kv.PurgeDeletes(ctx, jetstream.DeleteMarkersOlderThan(-1)))
 }
 
-// wholeServer asks for all there is.
+// wholeServer makes the calls that cover the whole server.
 func wholeServer(r *recorder) {
 	names := r.js.KeyValueStoreNames(r.ctx)
 	r.note("KeyValueStoreNames.Name", strings.Join(drain(names.Name()), " "), nil)
-	r.did("KeyValueStoreNames.Error", names.Error())
+	r.noteError("KeyValueStoreNames.Error", names.Error())
 	stores := r.js.KeyValueStores(r.ctx)
 	for _, status := range drain(stores.Status()) {
 		r.note("KeyValueStores.Status", status, nil)
 	}
-	r.did("KeyValueStores.Error", stores.Error())
+	r.noteError("KeyValueStores.Error", stores.Error())
 	streams := r.js.StreamNames(r.ctx)
 	r.note("StreamNames", strings.Join(drain(streams.Name()), " "), streams.Err())
 	streams = r.js.StreamNames(r.ctx, jetstream.WithStreamListSubject("st.>"))
@@ -283,14 +283,14 @@ func wholeServer(r *recorder) {
 	for info := range lister.Info() {
 		s, err := r.js.Stream(r.ctx, info.Config.Name)
 		if err != nil {
-			r.did("Stream", err)
+			r.noteError("Stream", err)
 			continue
 		}
 		r.note("ListStreams "+info.Config.Name, info.State, nil)
 		var durable, passing []string
 		names := s.ConsumerNames(r.ctx)
 		for name := range names.Name() {
-			if strings.HasSuffix(name, "_2") { // an ordered consumer's, picked by chance
+			if strings.HasSuffix(name, "_2") { // an ordered consumer's random name
 				passing = append(passing, name)
 			} else {
 				durable = append(durable, name)

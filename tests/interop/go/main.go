@@ -1,8 +1,8 @@
-// Command interop makes every call of nats.go's key-value API on a server and writes down,
-// one line a call, what came back: `case: call -> result`. The same server state gives the
+// Command interop makes every call of nats.go's key-value API on a server and prints
+// one line per call: `case: call -> result`. The same server state gives the
 // same lines, so that the lines of two servers can be compared.
 //
-// The cases run side by side, each on a connection and in buckets of its own; the lines are
+// The cases run concurrently, each with its own connection and buckets; the lines are
 // printed in the order of the cases. The cases that look at the whole server run at the end,
 // one after the other.
 package main
@@ -54,7 +54,7 @@ var cases = []namedCase{
 
 var lastCases = []namedCase{{"whole_server", wholeServer}}
 
-// hang ends a case that does not end by itself; nothing that works comes near it.
+// hang is the timeout of a case. A working case takes far less time.
 const hang = 10 * time.Minute
 
 func main() {

@@ -41,7 +41,7 @@ var sentinels = []struct {
 	{"ErrTTLOnDeleteNotSupported", jetstream.ErrTTLOnDeleteNotSupported},
 }
 
-// recorder is a case under way: its connection, and the lines so far.
+// recorder is a running case: its connection and its output so far.
 type recorder struct {
 	name string
 	nc   *nats.Conn
@@ -64,8 +64,8 @@ func (r *recorder) note(call string, value any, err error) {
 	r.lines = append(r.lines, fmt.Sprintf("%s: %s -> %s", r.name, call, result))
 }
 
-// did notes a call that gives nothing but an error.
-func (r *recorder) did(call string, err error) { r.note(call, nil, err) }
+// noteError records a call that returns only an error.
+func (r *recorder) noteError(call string, err error) { r.note(call, nil, err) }
 
 func (r *recorder) written() []string {
 	r.mutex.Lock()
@@ -73,7 +73,7 @@ func (r *recorder) written() []string {
 	return append([]string(nil), r.lines...)
 }
 
-// bucket makes a bucket; the case can't go on without it.
+// bucket creates a bucket, or aborts the case.
 func (r *recorder) bucket(config jetstream.KeyValueConfig) jetstream.KeyValue {
 	kv, err := r.js.CreateKeyValue(r.ctx, config)
 	r.note("CreateKeyValue("+config.Bucket+")", kv, err)
@@ -83,7 +83,7 @@ func (r *recorder) bucket(config jetstream.KeyValueConfig) jetstream.KeyValue {
 	return kv
 }
 
-// put writes without a line; a script's furniture.
+// put writes a value as setup, without recording the call.
 func (r *recorder) put(kv jetstream.KeyValue, key, value string) uint64 {
 	revision, err := kv.Put(r.ctx, key, []byte(value))
 	if err != nil {
@@ -92,7 +92,7 @@ func (r *recorder) put(kv jetstream.KeyValue, key, value string) uint64 {
 	return revision
 }
 
-// until asks again until the answer is yes.
+// until polls until the condition holds.
 func (r *recorder) until(what string, look func() bool) {
 	for !look() {
 		select {
@@ -178,7 +178,7 @@ func show(value any) string {
 			text = fmt.Sprintf("%s… %d bytes", text[:10], len(text))
 		}
 		return fmt.Sprintf("%s/%s=%q @%d delta=%d %s created=%s", v.Bucket(), v.Key(), text,
-			v.Revision(), v.Delta(), v.Operation(), moment(v.Created()))
+			v.Revision(), v.Delta(), v.Operation(), maskTime(v.Created()))
 	case []jetstream.KeyValueEntry:
 		var all []string
 		for _, entry := range v {
@@ -198,17 +198,17 @@ func show(value any) string {
 		}
 		return fmt.Sprintf("%s=%q headers=%s stream=%s seq=%d/%d delivered=%d pending=%d at=%s",
 			v.Subject(), v.Data(), plain(v.Headers()), about.Stream, about.Sequence.Stream,
-			about.Sequence.Consumer, about.NumDelivered, about.NumPending, moment(about.Timestamp))
+			about.Sequence.Consumer, about.NumDelivered, about.NumPending, maskTime(about.Timestamp))
 	case *jetstream.RawStreamMsg:
 		return fmt.Sprintf("%s=%q @%d headers=%s at=%s", v.Subject, v.Data, v.Sequence,
-			plain(v.Header), moment(v.Time))
+			plain(v.Header), maskTime(v.Time))
 	default:
 		return plain(v)
 	}
 }
 
-// moment is a time as far as two runs can share it.
-func moment(t time.Time) string {
+// maskTime formats a time so that it is the same in every run.
+func maskTime(t time.Time) string {
 	since := time.Since(t)
 	switch {
 	case t.IsZero():
@@ -220,7 +220,7 @@ func moment(t time.Time) string {
 	}
 }
 
-// plain is a value as JSON with sorted keys and without the moments.
+// plain formats a value as JSON with sorted keys and masked timestamps.
 func plain(value any) string {
 	text, err := json.Marshal(value)
 	if err != nil {
@@ -233,25 +233,25 @@ func plain(value any) string {
 	var out strings.Builder
 	encoder := json.NewEncoder(&out)
 	encoder.SetEscapeHTML(false)
-	if encoder.Encode(timeless(tree)) != nil {
+	if encoder.Encode(maskTimestamps(tree)) != nil {
 		return string(text)
 	}
 	return strings.TrimSpace(out.String())
 }
 
-func timeless(tree any) any {
+func maskTimestamps(tree any) any {
 	switch v := tree.(type) {
 	case map[string]any:
 		for key, value := range v {
-			v[key] = timeless(value)
+			v[key] = maskTimestamps(value)
 		}
 	case []any:
 		for at, value := range v {
-			v[at] = timeless(value)
+			v[at] = maskTimestamps(value)
 		}
 	case string:
 		if t, err := time.Parse(time.RFC3339Nano, v); err == nil {
-			return moment(t)
+			return maskTime(t)
 		}
 	}
 	return tree

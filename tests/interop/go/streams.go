@@ -8,10 +8,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// stream makes a stream with some messages; the case can't go on without it.
+// stream creates a stream with some messages, or aborts the case.
 func (r *recorder) stream(name string, messages int) jetstream.Stream {
 	s, err := r.js.CreateStream(r.ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}})
-	r.did("CreateStream("+name+")", err)
+	r.noteError("CreateStream("+name+")", err)
 	for i := range messages {
 		if _, err := r.js.Publish(r.ctx, fmt.Sprintf("%s.%d", name, i%3), fmt.Append(nil, i)); err != nil {
 			panic(err)
@@ -23,7 +23,7 @@ func (r *recorder) stream(name string, messages int) jetstream.Stream {
 func (r *recorder) info(call string, s jetstream.Stream, options ...jetstream.StreamInfoOpt) {
 	info, err := s.Info(r.ctx, options...)
 	if err != nil {
-		r.did("Info "+call, err)
+		r.noteError("Info "+call, err)
 		return
 	}
 	r.note("Info "+call, map[string]any{
@@ -44,7 +44,7 @@ func copies(r *recorder) {
 		SubjectTransforms: []jetstream.SubjectTransformConfig{{Source: "$KV.c_origin.*", Destination: "$KV.c_turned.x.{{wildcard(1)}}"}},
 	}}})
 	r.put(origin, "k", "2")
-	r.did("Delete", origin.Delete(ctx, "j"))
+	r.noteError("Delete", origin.Delete(ctx, "j"))
 	for _, one := range []jetstream.KeyValue{mirror, gathered, turned} {
 		wanted := uint64(4)
 		if one == turned {
@@ -67,34 +67,34 @@ func copies(r *recorder) {
 	}
 	number, err := mirror.PutString(ctx, "k", "through the mirror")
 	r.note("Put through the mirror", number, err)
-	// On nats-server a mirror may answer for the origin, and be behind.
-	r.until("whoever answers for the origin has it", func() bool {
+	// On nats-server a mirror may answer for the origin, and may lag.
+	r.until("a get from the origin returns it", func() bool {
 		entry, err := origin.Get(ctx, "k")
 		return err == nil && entry.Revision() == number
 	})
 	_, err = r.js.CreateKeyValue(ctx, config{Bucket: "c_lost", Mirror: &jetstream.StreamSource{Name: "c_none"}})
-	r.did("CreateKeyValue(mirror of nothing)", err)
+	r.noteError("CreateKeyValue(mirror of nothing)", err)
 	_, err = r.js.CreateKeyValue(ctx, config{Bucket: "c_self", Mirror: &jetstream.StreamSource{Name: "c_self"}})
-	r.did("CreateKeyValue(mirror of itself)", err)
+	r.noteError("CreateKeyValue(mirror of itself)", err)
 }
 
-// republish hears of each write on another subject.
+// republish receives each write on another subject.
 func republish(r *recorder) {
 	for _, bare := range []bool{false, true} {
 		name := fmt.Sprintf("r_%t", bare)
-		heard, err := r.nc.SubscribeSync("copied." + name + ".>")
-		r.did("SubscribeSync", err)
-		r.did("Flush", r.nc.Flush())
+		subscription, err := r.nc.SubscribeSync("copied." + name + ".>")
+		r.noteError("SubscribeSync", err)
+		r.noteError("Flush", r.nc.Flush())
 		kv := r.bucket(config{Bucket: name, RePublish: &jetstream.RePublish{
 			Source: "$KV." + name + ".>", Destination: "copied." + name + ".>", HeadersOnly: bare,
 		}})
 		r.put(kv, "k", "1")
 		r.put(kv, "k", "two")
-		r.did("Delete", kv.Delete(r.ctx, "k"))
+		r.noteError("Delete", kv.Delete(r.ctx, "k"))
 		for range 3 {
-			message, err := heard.NextMsgWithContext(r.ctx)
+			message, err := subscription.NextMsgWithContext(r.ctx)
 			if err != nil {
-				r.did("NextMsg", err)
+				r.noteError("NextMsg", err)
 				continue
 			}
 			message.Header.Del("Nats-Time-Stamp")
@@ -103,7 +103,7 @@ func republish(r *recorder) {
 	}
 }
 
-// streams makes, changes, reads and empties streams.
+// streams creates, updates, reads and empties streams.
 func streams(r *recorder) {
 	ctx, js := r.ctx, r.js
 	s := r.stream("st", 6)
@@ -119,49 +119,49 @@ func streams(r *recorder) {
 	r.note("GetLastMsgForSubject", raw, err)
 	raw, err = s.GetLastMsgForSubject(ctx, "st.none")
 	r.note("GetLastMsgForSubject missing", raw, err)
-	r.did("DeleteMsg", s.DeleteMsg(ctx, 2))
-	r.did("DeleteMsg again", s.DeleteMsg(ctx, 2))
-	r.did("SecureDeleteMsg", s.SecureDeleteMsg(ctx, 3))
+	r.noteError("DeleteMsg", s.DeleteMsg(ctx, 2))
+	r.noteError("DeleteMsg again", s.DeleteMsg(ctx, 2))
+	r.noteError("SecureDeleteMsg", s.SecureDeleteMsg(ctx, 3))
 	r.info("with deleted", s, jetstream.WithDeletedDetails(true))
-	r.did("Purge(subject, keep)", s.Purge(ctx, jetstream.WithPurgeSubject("st.0"), jetstream.WithPurgeKeep(1)))
-	r.did("Purge(sequence)", s.Purge(ctx, jetstream.WithPurgeSequence(5)))
-	r.did("Purge(sequence, keep)", s.Purge(ctx, jetstream.WithPurgeSequence(5), jetstream.WithPurgeKeep(1)))
+	r.noteError("Purge(subject, keep)", s.Purge(ctx, jetstream.WithPurgeSubject("st.0"), jetstream.WithPurgeKeep(1)))
+	r.noteError("Purge(sequence)", s.Purge(ctx, jetstream.WithPurgeSequence(5)))
+	r.noteError("Purge(sequence, keep)", s.Purge(ctx, jetstream.WithPurgeSequence(5), jetstream.WithPurgeKeep(1)))
 	r.info("after purges", s)
-	r.did("Purge", s.Purge(ctx))
+	r.noteError("Purge", s.Purge(ctx))
 	r.info("empty", s)
 	_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "st", Subjects: []string{"st.>"}, MaxMsgs: 5})
-	r.did("CreateStream(other)", err)
+	r.noteError("CreateStream(other)", err)
 	_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "st2", Subjects: []string{"st.a"}})
-	r.did("CreateStream(overlap)", err)
+	r.noteError("CreateStream(overlap)", err)
 	_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "st.2"})
-	r.did("CreateStream(bad name)", err)
+	r.noteError("CreateStream(bad name)", err)
 	s, err = js.UpdateStream(ctx, jetstream.StreamConfig{Name: "st", Subjects: []string{"st.>"}, MaxMsgs: 2, Discard: jetstream.DiscardNew})
-	r.did("UpdateStream", err)
+	r.noteError("UpdateStream", err)
 	for i := range 3 {
 		_, err = js.Publish(ctx, "st.full", fmt.Append(nil, i))
-		r.did("Publish", err)
+		r.noteError("Publish", err)
 	}
 	_, err = js.UpdateStream(ctx, jetstream.StreamConfig{Name: "st_none", Subjects: []string{"st9.>"}})
-	r.did("UpdateStream(missing)", err)
+	r.noteError("UpdateStream(missing)", err)
 	_, err = js.Stream(ctx, "st_none")
-	r.did("Stream(missing)", err)
+	r.noteError("Stream(missing)", err)
 	name, err := js.StreamNameBySubject(ctx, "st.a")
 	r.note("StreamNameBySubject", name, err)
 	name, err = js.StreamNameBySubject(ctx, "nobody.listens")
 	r.note("StreamNameBySubject(none)", name, err)
-	r.did("DeleteStream", js.DeleteStream(ctx, "st"))
-	r.did("DeleteStream again", js.DeleteStream(ctx, "st"))
+	r.noteError("DeleteStream", js.DeleteStream(ctx, "st"))
+	r.noteError("DeleteStream again", js.DeleteStream(ctx, "st"))
 	_, err = s.Info(ctx)
-	r.did("Info of deleted", err)
+	r.noteError("Info of deleted", err)
 	_, err = js.Publish(ctx, "st.a", nil)
-	r.did("Publish to nobody", err)
+	r.noteError("Publish to nobody", err)
 }
 
 // publish uses each option of a publish.
 func publish(r *recorder) {
 	ctx, js := r.ctx, r.js
 	_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "pub", Subjects: []string{"pub.>"}, AllowMsgTTL: true, AllowRollup: true})
-	r.did("CreateStream", err)
+	r.noteError("CreateStream", err)
 	send := func(call string, options ...jetstream.PublishOpt) {
 		ack, err := js.Publish(ctx, "pub.a", []byte(call), options...)
 		r.note("Publish "+call, ack, err)
@@ -189,17 +189,17 @@ func publish(r *recorder) {
 		r.note("PublishMsg rollup "+rollup, ack, err)
 	}
 	future, err := js.PublishAsync("pub.b", []byte("later"))
-	r.did("PublishAsync", err)
+	r.noteError("PublishAsync", err)
 	select {
 	case ack := <-future.Ok():
 		r.note("PublishAsync.Ok", ack, nil)
 	case err = <-future.Err():
-		r.did("PublishAsync.Err", err)
+		r.noteError("PublishAsync.Err", err)
 	case <-ctx.Done():
-		r.did("PublishAsync", ctx.Err())
+		r.noteError("PublishAsync", ctx.Err())
 	}
 	s, err := js.Stream(ctx, "pub")
-	r.did("Stream", err)
+	r.noteError("Stream", err)
 	r.info("", s)
 	raw, err := s.GetLastMsgForSubject(ctx, "pub.a")
 	r.note("GetLastMsgForSubject", raw, err)

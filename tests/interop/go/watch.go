@@ -17,9 +17,9 @@ func keys(r *recorder) {
 		lister, err := kv.ListKeys(ctx)
 		if err == nil {
 			r.note("ListKeys "+call, strings.Join(drain(lister.Keys()), " "), nil)
-			r.did("KeyLister.Stop", lister.Stop())
+			r.noteError("KeyLister.Stop", lister.Stop())
 		} else {
-			r.did("ListKeys "+call, err)
+			r.noteError("ListKeys "+call, err)
 		}
 	}
 	all("of an empty bucket")
@@ -28,8 +28,8 @@ func keys(r *recorder) {
 	}
 	r.put(kv, "b", "v")
 	r.put(kv, "a.3", "again")
-	r.did("Delete", kv.Delete(ctx, "a.4"))
-	r.did("Purge", kv.Purge(ctx, "a.5"))
+	r.noteError("Delete", kv.Delete(ctx, "a.4"))
+	r.noteError("Purge", kv.Purge(ctx, "a.5"))
 	all("of all")
 	for _, filters := range [][]string{
 		{"a.1"}, {"a.*"}, {"a.>"}, {"b", "a.2"}, {"a.*", "b"}, {">"}, {"zzz"}, {"a.4"},
@@ -38,7 +38,7 @@ func keys(r *recorder) {
 		call := fmt.Sprintf("ListKeysFiltered%q", filters)
 		lister, err := kv.ListKeysFiltered(ctx, filters...)
 		if err != nil {
-			r.did(call, err)
+			r.noteError(call, err)
 			continue
 		}
 		r.note(call, strings.Join(drain(lister.Keys()), " "), nil)
@@ -47,12 +47,12 @@ func keys(r *recorder) {
 	r.note("Keys(ResumeFromRevision)", strings.Join(found, " "), err)
 	lister, err := kv.ListKeys(ctx, jetstream.IncludeHistory())
 	r.note("ListKeys(IncludeHistory)", strings.Join(drain(lister.Keys()), " "), err)
-	r.did("DeleteKeyValue", r.js.DeleteKeyValue(ctx, "keys"))
+	r.noteError("DeleteKeyValue", r.js.DeleteKeyValue(ctx, "keys"))
 	found, err = kv.Keys(ctx)
 	r.note("Keys(deleted bucket)", strings.Join(found, " "), err)
 }
 
-// history reads what a key was.
+// history reads a key's revisions.
 func history(r *recorder) {
 	ctx, kv := r.ctx, r.bucket(config{Bucket: "history", History: 3})
 	look := func(call, key string, options ...jetstream.WatchOpt) {
@@ -65,9 +65,9 @@ func history(r *recorder) {
 		r.put(kv, "x.other", fmt.Sprint(i))
 	}
 	look("three of five", "k")
-	r.did("Delete", kv.Delete(ctx, "k"))
+	r.noteError("Delete", kv.Delete(ctx, "k"))
 	look("with a delete", "k")
-	r.did("Purge", kv.Purge(ctx, "k"))
+	r.noteError("Purge", kv.Purge(ctx, "k"))
 	look("with a purge", "k")
 	r.put(kv, "k", "back")
 	look("back", "k")
@@ -84,15 +84,15 @@ func history(r *recorder) {
 func watch(r *recorder) {
 	ctx, kv := r.ctx, r.bucket(config{Bucket: "watch", History: 4})
 	w, err := kv.WatchAll(ctx)
-	r.did("WatchAll of an empty bucket", err)
+	r.noteError("WatchAll of an empty bucket", err)
 	r.read("Updates", w, marker)
 	r.put(kv, "a", "1")
 	r.read("Updates live", w, revision(1))
-	r.did("Delete", kv.Delete(ctx, "a"))
+	r.noteError("Delete", kv.Delete(ctx, "a"))
 	r.read("Updates live delete", w, revision(2))
-	r.did("Purge", kv.Purge(ctx, "a"))
+	r.noteError("Purge", kv.Purge(ctx, "a"))
 	r.read("Updates live purge", w, revision(3))
-	r.did("Stop", w.Stop())
+	r.noteError("Stop", w.Stop())
 	r.read("Updates after Stop", w, func(jetstream.KeyValueEntry) bool { return false })
 	for i := range 3 {
 		r.put(kv, "a", fmt.Sprint(i))
@@ -101,28 +101,28 @@ func watch(r *recorder) {
 	}
 	for _, pattern := range []string{"a", "x.*", "x.>", ">", "*", "none", "none.>", "", ".a", "a.", "a b", "a..b"} {
 		w, err = kv.Watch(ctx, pattern)
-		r.did(fmt.Sprintf("Watch(%q)", pattern), err)
+		r.noteError(fmt.Sprintf("Watch(%q)", pattern), err)
 		if err == nil {
 			r.read("Updates", w, marker)
-			r.did("Stop", w.Stop())
+			r.noteError("Stop", w.Stop())
 		}
 	}
 	for _, filters := range [][]string{{"a"}, {"a", "x.*"}, {"a", "x.>"}, {}, {"none", "nobody"}, {"x.*", "x.>"}, {"a b"}} {
 		call := fmt.Sprintf("WatchFiltered%q", filters)
 		w, err = kv.WatchFiltered(ctx, filters)
-		r.did(call, err)
+		r.noteError(call, err)
 		if err != nil {
 			continue
 		}
 		r.read("Updates", w, marker)
-		r.did("Stop", w.Stop())
+		r.noteError("Stop", w.Stop())
 	}
 	many := r.bucket(config{Bucket: "watch_many", History: 2})
 	for i := range 600 {
 		r.put(many, fmt.Sprintf("k%d", i%250), fmt.Sprint(i))
 	}
 	w, err = many.WatchAll(ctx, jetstream.IncludeHistory())
-	r.did("WatchAll of 500", err)
+	r.noteError("WatchAll of 500", err)
 	count, sum := 0, uint64(0)
 	for entry := range w.Updates() {
 		if entry == nil {
@@ -132,7 +132,7 @@ func watch(r *recorder) {
 		sum += entry.Revision() * entry.Delta()
 	}
 	r.note("Updates of 500", fmt.Sprint(count, " ", sum), nil)
-	r.did("Stop", w.Stop())
+	r.noteError("Stop", w.Stop())
 }
 
 // watchOptions uses each option of a watch, alone and with others.
@@ -143,8 +143,8 @@ func watchOptions(r *recorder) {
 		r.put(kv, "b", fmt.Sprint(i))
 		r.put(kv, "c", fmt.Sprint(i))
 	}
-	r.did("Delete", kv.Delete(ctx, "b"))
-	r.did("Purge", kv.Purge(ctx, "c"))
+	r.noteError("Delete", kv.Delete(ctx, "b"))
+	r.noteError("Purge", kv.Purge(ctx, "c"))
 	type options = []jetstream.WatchOpt
 	for _, one := range []struct {
 		name    string
@@ -165,7 +165,7 @@ func watchOptions(r *recorder) {
 		{"UpdatesOnly, IncludeHistory", options{jetstream.UpdatesOnly(), jetstream.IncludeHistory()}},
 	} {
 		w, err := kv.Watch(ctx, ">", one.options...)
-		r.did("Watch "+one.name, err)
+		r.noteError("Watch "+one.name, err)
 		if err != nil {
 			continue
 		}
@@ -173,17 +173,17 @@ func watchOptions(r *recorder) {
 			r.read("Updates "+one.name, w, marker)
 		}
 		r.put(kv, "a", one.name)
-		r.did("Delete", kv.Delete(ctx, "a"))
+		r.noteError("Delete", kv.Delete(ctx, "a"))
 		last := r.put(kv, "b", one.name)
 		if !strings.Contains(one.name, "to come") {
 			r.readSlowly("Updates live "+one.name, w, last)
 		}
-		r.did("Stop", w.Stop())
+		r.noteError("Stop", w.Stop())
 	}
 }
 
-// readSlowly reads live entries without their deltas: how many wait behind a live update
-// depends on how fast the reader is just then.
+// readSlowly reads live entries without their deltas: the pending count of a live update
+// depends on the reader's speed.
 func (r *recorder) readSlowly(call string, w jetstream.KeyWatcher, last uint64) {
 	var found []string
 	for {
@@ -206,28 +206,28 @@ func (r *recorder) readSlowly(call string, w jetstream.KeyWatcher, last uint64) 
 	}
 }
 
-// watchLive sees a bucket made, filled and removed under it.
+// watchLive watches a bucket that is created, filled and deleted.
 func watchLive(r *recorder) {
 	ctx, kv := r.ctx, r.bucket(config{Bucket: "watch_live", History: 64})
 	one, err := kv.Watch(ctx, "one")
-	r.did("Watch(one)", err)
+	r.noteError("Watch(one)", err)
 	all, err := kv.WatchAll(ctx, jetstream.UpdatesOnly())
-	r.did("WatchAll(UpdatesOnly)", err)
+	r.noteError("WatchAll(UpdatesOnly)", err)
 	for i := range 20 {
 		r.put(kv, "other", fmt.Sprint(i))
 	}
 	last := r.put(kv, "one", "seen")
 	r.readSlowly("Updates of one", one, last)
 	r.readSlowly("Updates of all", all, last)
-	r.did("Stop", one.Stop())
-	r.did("Stop", all.Stop())
+	r.noteError("Stop", one.Stop())
+	r.noteError("Stop", all.Stop())
 }
 
-// markers lets keys end, with markers for their ends.
+// markers lets keys expire and leave markers.
 func markers(r *recorder) {
 	ctx, kv := r.ctx, r.bucket(config{Bucket: "markers", History: 3, LimitMarkerTTL: 5 * time.Second})
 	w, err := kv.WatchAll(ctx)
-	r.did("WatchAll", err)
+	r.noteError("WatchAll", err)
 	r.read("Updates", w, marker)
 	number, err := kv.Create(ctx, "k", []byte("v"), jetstream.KeyTTL(time.Second))
 	r.note("Create(KeyTTL)", number, err)
@@ -246,7 +246,7 @@ func markers(r *recorder) {
 	r.note("History expired", entries, err)
 	number, err = kv.Create(ctx, "k", []byte("again"))
 	r.note("Create expired", number, err)
-	r.did("Purge(PurgeTTL)", kv.Purge(ctx, "t", jetstream.PurgeTTL(time.Second)))
+	r.noteError("Purge(PurgeTTL)", kv.Purge(ctx, "t", jetstream.PurgeTTL(time.Second)))
 	entries, err = kv.History(ctx, "t")
 	r.note("History purged", entries, err)
 	r.until("the purge's marker is gone", func() bool {
@@ -255,14 +255,14 @@ func markers(r *recorder) {
 	})
 	entries, err = kv.History(ctx, "t")
 	r.note("History purged and gone", entries, err)
-	r.did("Purge(PurgeTTL, LastRevision stale)", kv.Purge(ctx, "k", jetstream.PurgeTTL(time.Hour), jetstream.LastRevision(1)))
-	r.did("Delete(PurgeTTL)", kv.Delete(ctx, "k", jetstream.PurgeTTL(time.Hour)))
+	r.noteError("Purge(PurgeTTL, LastRevision stale)", kv.Purge(ctx, "k", jetstream.PurgeTTL(time.Hour), jetstream.LastRevision(1)))
+	r.noteError("Delete(PurgeTTL)", kv.Delete(ctx, "k", jetstream.PurgeTTL(time.Hour)))
 	status, err := kv.Status(ctx)
 	r.note("Status", status, err)
-	r.did("Stop", w.Stop())
+	r.noteError("Stop", w.Stop())
 }
 
-// noMarkers lets values age away without a word.
+// noMarkers lets values expire without markers.
 func noMarkers(r *recorder) {
 	ctx, kv := r.ctx, r.bucket(config{Bucket: "no_markers", History: 2, TTL: 2 * time.Second})
 	r.put(kv, "k", "1")
@@ -279,5 +279,5 @@ func noMarkers(r *recorder) {
 	r.note("Keys aged", strings.Join(found, " "), err)
 	number, err := kv.Create(ctx, "k", []byte("again"))
 	r.note("Create aged", number, err)
-	r.did("DeleteKeyValue", r.js.DeleteKeyValue(ctx, "no_markers"))
+	r.noteError("DeleteKeyValue", r.js.DeleteKeyValue(ctx, "no_markers"))
 }

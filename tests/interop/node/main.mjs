@@ -1,8 +1,8 @@
-// Makes every call of @nats-io/kv on a server and writes down, one line a call, what came
-// back: `case: call -> result`. The same server state gives the same lines, so that the lines
+// Makes every call of @nats-io/kv on a server and prints one line per call:
+// `case: call -> result`. The same server state gives the same lines, so that the lines
 // of two servers can be compared.
 //
-// The cases run side by side, each on a connection and in buckets of its own; the lines are
+// The cases run concurrently, each with its own connection and buckets; the lines are
 // printed in the order of the cases. The last case looks at the whole server, alone.
 
 import { parseArgs } from "node:util";
@@ -23,23 +23,23 @@ const { values: given } = parseArgs({
 });
 
 async function record(name, run) {
-  const patience = 600_000; // ms; nothing that works comes near it
+  const timeoutMs = 600_000; // a working case takes far less time
   const tls = given.ca ? { tls: { caFile: given.ca } } : {};
   let nc;
   try {
-    nc = await connect({ servers: given.url, reconnect: false, timeout: patience, ...tls });
+    nc = await connect({ servers: given.url, reconnect: false, timeout: timeoutMs, ...tls });
   } catch (error) {
-    const r = new Recorder(name, undefined, patience);
+    const r = new Recorder(name, undefined, timeoutMs);
     r.note("connect", error);
     return r.lines;
   }
-  const r = new Recorder(name, nc, patience);
+  const r = new Recorder(name, nc, timeoutMs);
   try {
     r.js = jetstream(nc);
     r.jsm = await jetstreamManager(nc);
     r.kvm = new Kvm(nc);
     const late = new Promise((resolve) => {
-      setTimeout(() => resolve("late"), patience + 1000).unref();
+      setTimeout(() => resolve("late"), timeoutMs + 1000).unref();
     });
     if ((await Promise.race([run(r), late])) === "late") r.note("the case did not end");
   } catch (error) {

@@ -1,20 +1,20 @@
-// Writes down what calls gave, one line a call, and shows values without what no two runs share.
+// Records each call's result on one line, and masks the values that vary between runs.
 
 export class Recorder {
-  constructor(name, nc, patience) {
+  constructor(name, nc, timeoutMs) {
     this.name = name;
     this.nc = nc;
-    this.deadline = Date.now() + patience;
+    this.deadline = Date.now() + timeoutMs;
     this.lines = [];
-    this.taken = new WeakMap(); // a watch is read in parts, and begun once
+    this.taken = new WeakMap(); // a watch is read in parts, but started only once
   }
 
   note(call, value) {
     this.lines.push(`${this.name}: ${call} -> ${show(value)}`);
   }
 
-  // Awaits a call, writes down what came, and hands it on; undefined when it raised.
-  async did(call, result, pick = (value) => value) {
+  // Awaits a call, then records and returns its result, or undefined if it threw.
+  async record(call, result, pick = (value) => value) {
     try {
       const value = await (typeof result === "function" ? result() : result);
       this.note(call, pick(value));
@@ -41,7 +41,7 @@ export class Recorder {
     this.note(call, found.join("; "));
   }
 
-  // All that an iterator gives until it ends by itself.
+  // Records everything that an iterator yields.
   async all(call, result, each = show) {
     try {
       const found = [];
@@ -67,7 +67,7 @@ export class Recorder {
     });
   }
 
-  // Asks again until the answer is yes.
+  // Polls until the condition holds.
   async until(what, look) {
     while (!(await look())) {
       if (Date.now() > this.deadline) throw new Error(`never: ${what}`);
@@ -156,19 +156,19 @@ function status(of) {
   return `${found.join(" ")} config=${plain(of.streamInfo.config)}`;
 }
 
-// A value as JSON with sorted keys and without the moments.
+// A value as JSON with sorted keys and masked timestamps.
 export function plain(value) {
-  return JSON.stringify(timeless(value));
+  return JSON.stringify(maskTimestamps(value));
 }
 
-function timeless(value) {
-  if (Array.isArray(value)) return value.map(timeless);
+function maskTimestamps(value) {
+  if (Array.isArray(value)) return value.map(maskTimestamps);
   if (value instanceof Date) return moment(value);
   if (value && typeof value === "object") {
     return Object.fromEntries(
       Object.keys(value)
         .sort()
-        .map((key) => [key, timeless(value[key])]),
+        .map((key) => [key, maskTimestamps(value[key])]),
     );
   }
   if (typeof value === "bigint") return String(value);

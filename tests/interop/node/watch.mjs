@@ -5,7 +5,7 @@ import { KvWatchInclude } from "@nats-io/kv";
 const name = (kv) => `bucket ${kv.bucket}`;
 
 async function keys(r) {
-  const kv = await r.did("Kvm.create", () => r.kvm.create("keys", { history: 2 }), name);
+  const kv = await r.record("Kvm.create", () => r.kvm.create("keys", { history: 2 }), name);
   await r.all("Bucket.keys of an empty bucket", kv.keys());
   for (let i = 0; i < 12; i++) await kv.put(`a.${i}`, "v".repeat(i));
   await kv.put("b", "v");
@@ -31,7 +31,7 @@ async function keys(r) {
 }
 
 async function history(r) {
-  const kv = await r.did("Kvm.create", () => r.kvm.create("history", { history: 3 }), name);
+  const kv = await r.record("Kvm.create", () => r.kvm.create("history", { history: 3 }), name);
   const look = (call, options) =>
     r.all(`Bucket.history ${call}`, (async () => kv.history(options))());
   await look("of an empty bucket", {});
@@ -55,7 +55,7 @@ async function history(r) {
 }
 
 async function watch(r) {
-  const kv = await r.did("Kvm.create", () => r.kvm.create("watch", { history: 4 }), name);
+  const kv = await r.record("Kvm.create", () => r.kvm.create("watch", { history: 4 }), name);
   for (let i = 0; i < 3; i++) {
     for (const key of ["a", "b", "x.y", "x.y.z"]) await kv.put(key, String(i));
   }
@@ -78,7 +78,7 @@ async function watch(r) {
     ["AllHistory, one key", { include: KvWatchInclude.AllHistory, key: "b" }],
     ["UpdatesOnly, headers_only", { include: KvWatchInclude.UpdatesOnly, headers_only: true }],
   ]) {
-    const iterator = await r.did(
+    const iterator = await r.record(
       `Bucket.watch ${call}`,
       () => kv.watch(options),
       () => "ok",
@@ -95,13 +95,13 @@ async function watch(r) {
     iterator.stop();
   }
   for (const key of ["", ".a", "a.", "a b", "a..b", "ä"]) {
-    await r.did(
+    await r.record(
       `Bucket.watch(${JSON.stringify(key)})`,
       async () => kv.watch({ key }),
       () => "ok",
     );
   }
-  await r.did(
+  await r.record(
     "overlap",
     async () => kv.watch({ key: ["x.*", "x.>"] }),
     () => "ok",
@@ -109,7 +109,7 @@ async function watch(r) {
 }
 
 async function watchMany(r) {
-  const kv = await r.did("Kvm.create", () => r.kvm.create("watch_many", { history: 2 }), name);
+  const kv = await r.record("Kvm.create", () => r.kvm.create("watch_many", { history: 2 }), name);
   for (let i = 0; i < 600; i++) await kv.put(`k${i % 250}`, String(i));
   const iterator = await kv.watch({ include: KvWatchInclude.AllHistory });
   let [count, sum] = [0, 0];
@@ -125,12 +125,12 @@ async function watchMany(r) {
 }
 
 async function watchLive(r) {
-  const kv = await r.did("Kvm.create", () => r.kvm.create("watch_live", { history: 64 }), name);
+  const kv = await r.record("Kvm.create", () => r.kvm.create("watch_live", { history: 64 }), name);
   const one = await kv.watch({ key: "one" });
   const all = await kv.watch({ include: KvWatchInclude.UpdatesOnly });
   let last = 0;
   for (let i = 0; i < 10; i++) last = await kv.put("other", String(i));
-  // How many wait behind a live entry depends on how fast the reader is: no deltas here.
+  // Omit the deltas, because those of live entries depend on the reader's speed.
   const bare = (entry) => `${entry.key}=${entry.string()} @${entry.revision}`;
   await r.read("all", all, (entry) => entry.revision === last, bare);
   last = await kv.put("one", "seen");

@@ -1,4 +1,4 @@
-"""Raw JetStream API requests, grouped into families that each run on a new server.
+"""Raw JetStream API requests, grouped into scripts that each run on a new server.
 
 They cover requests that clients rarely send: every form of get, every limit, invalid
 configurations, and consumers with each deliver policy.
@@ -402,7 +402,7 @@ CONSUMERS = [
     api("CONSUMER.NAMES.nope"),
 ]
 
-FAMILIES: dict[str, list[RawApiRequest]] = {
+SCRIPTS: dict[str, list[RawApiRequest]] = {
     "configs": CONFIGS,
     "updates": UPDATES,
     "gets": GETS,

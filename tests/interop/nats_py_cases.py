@@ -159,7 +159,7 @@ async def _record_changes(r: Recorder, bucket: str, direct: bool) -> None:
     await r("purge", kv.purge("k"))
     await r("get purged", kv.get("k"))
     await r("history of purged", kv.history("k"))
-    await r("create purged", kv.create("k", b"anew"))
+    await r("create purged", kv.create("k", b"next"))
     await r("purge never there", kv.purge("never2"))
     await r("history of missing", kv.history("missing"))
     await r("status", kv.status())

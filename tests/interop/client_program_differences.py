@@ -19,7 +19,7 @@ _ALWAYS: tuple[Difference, ...] = (
     Difference(
         r"AccountInfo",
         r'"consumers":(?P<consumers>\d+)',
-        "nats-server counts consumers of its own, that feed mirrors and sources",
+        "nats-server counts the internal consumers that feed mirrors and sources",
     ),
 )
 
@@ -30,11 +30,11 @@ NODE_DIFFERENCES: tuple[Difference, ...] = (
     Difference(
         r"^consumers: consumers\.info$",
         r'"num_replicas":0,(?P<pause>(?:"pause_until":"1970-01-01T00:00:00.000Z",)?)"replay',
-        "the client resumes with the time 0, which kvcore keeps as no time at all",
+        "the client resumes with the time 0, which kvcore stores as unset",
     ),
     Difference(
         r"^consumers: consumers\.info$",
         r'"_nats\.req\.level":"(?P<level>[01])"',
-        "a pause needs level 1, and for nats-server one until 1970 is a pause",
+        "a pause needs level 1, and nats-server counts a pause until 1970 as one",
     ),
 )

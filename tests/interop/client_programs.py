@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.interop.walk_differences import GO_DIFFERENCES, NODE_DIFFERENCES
+from tests.interop.client_program_differences import GO_DIFFERENCES, NODE_DIFFERENCES
 from tests.support.cli_transcript import Difference, TranscriptEntry
 from tests.support.client_builds import build_go, build_node
 from tests.support.require import require
