@@ -24,7 +24,7 @@ from kvcore.cli.session import CliSession, CommandError
 from kvcore.nats.display import escape_controls
 
 _TIME_FORMAT = "%Y-%m-%d %H:%M:%S"
-_REVISION_MAX = 2**63 - 1
+_MAX_REVISION = 2**63 - 1
 
 
 def _read_value(argument: str | None) -> bytes:
@@ -66,7 +66,7 @@ async def update(
     bucket: Bucket,
     key: Key,
     value: Annotated[str, typer.Argument(help="The new value.")],
-    revision: Annotated[int, typer.Argument(min=0, max=_REVISION_MAX, help="As `get` shows it.")],
+    revision: Annotated[int, typer.Argument(min=0, max=_MAX_REVISION, help="As `get` shows it.")],
 ) -> None:
     """Set a key's value if it is still at REVISION (compare-and-set)."""
     kv = await session.js.key_value(bucket)

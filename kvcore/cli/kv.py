@@ -30,7 +30,7 @@ from kvcore.cli.session import (
 from kvcore.limits import SECOND_NS
 from kvcore.nats.display import escape_controls, redact_credentials
 
-_ELSEWHERE = "For other commands and options, use the official NATS CLI."
+_USE_OFFICIAL_CLI = "For other commands and options, use the official NATS CLI."
 _COMMANDS: dict[str, Callable[..., Awaitable[None]]] = {
     "add": buckets.add,
     "put": keys.put,
@@ -51,7 +51,7 @@ def run_kv(args: Sequence[str]) -> int:
     """Run a command line that follows `nats`, such as `kv ls`, and return the exit code."""
     cli = typer.Typer(
         help="Manage buckets and keys on kvcore or nats-server.",
-        epilog=f"{_ELSEWHERE} See https://github.com/nats-io/natscli.",
+        epilog=f"{_USE_OFFICIAL_CLI} See https://github.com/nats-io/natscli.",
         add_completion=False,
         rich_markup_mode=None,
         pretty_exceptions_enable=False,
@@ -66,7 +66,7 @@ def run_kv(args: Sequence[str]) -> int:
         if re.match(r"No such option\W+-\d", message):
             message = "write -- before a value that starts with a dash"
         elif message.startswith("No such"):
-            message = f"{message.rstrip('.')} (see --help). {_ELSEWHERE}"
+            message = f"{message.rstrip('.')} (see --help). {_USE_OFFICIAL_CLI}"
         elif "extra argument" in message:  # it may be part of a password
             message = "too many arguments: put quotes around a value that has spaces"
     except CommandError as error:
@@ -78,7 +78,7 @@ def run_kv(args: Sequence[str]) -> int:
 def _strip_kv(args: Sequence[str]) -> list[str]:
     words = _move_command_first(args)
     if words and words[0] not in ("kv", "-h", "--help"):
-        raise CommandError(f"only `nats kv` is available. {_ELSEWHERE}")
+        raise CommandError(f"only `nats kv` is available. {_USE_OFFICIAL_CLI}")
     return _move_command_first(words[1:]) or ["--help"]
 
 

@@ -20,7 +20,7 @@ from kvcore.dataframes import decode_text
 from kvcore.sim.errors import WRONG_LOOP_MESSAGE, NotSupportedError, SimulationStalled
 from kvcore.sim.tracing.kv_protocol import KEY_NOT_FOUND, KeyReply, parse_reply, parse_request
 
-_BUSY_LOOP_COUNT = 10_000  # failures at one virtual instant
+_MAX_INSTANT_FAILURES = 10_000  # failures at one virtual instant
 # After these errors the request has certainly reached no stream.
 _DEFINITE_ERRORS = (
     errors.NoRespondersError,
@@ -136,7 +136,7 @@ class RecordingClient(Client):  # type: ignore[misc]
         # Such a loop never yields, so the event loop's own stall detection cannot see it.
         self._instant_failures = self._instant_failures + 1 if row.start == self._failed_at else 0
         self._failed_at = row.end
-        if self._instant_failures == _BUSY_LOOP_COUNT:
+        if self._instant_failures == _MAX_INSTANT_FAILURES:
             self._instant_failures = 0
             raise SimulationStalled(
                 f"Every request fails at once with {row.error}, so virtual time stands still. "

@@ -73,7 +73,7 @@ DURATION_UNITS: dict[str, Nanos] = {
     "h": HOUR_NS,
 }
 _DURATION_TERM = re.compile(r"([0-9]*)(?:\.([0-9]*))?([^0-9.]+)")
-_DURATION_MAX_LENGTH = 64  # bounds the work for hostile input
+_MAX_DURATION_LENGTH = 64  # bounds the work for hostile input
 
 
 def parse_duration(text: str, units: Mapping[str, Nanos] = DURATION_UNITS) -> Nanos | None:
@@ -89,7 +89,7 @@ def parse_duration(text: str, units: Mapping[str, Nanos] = DURATION_UNITS) -> Na
     unsigned = text[1:] if text.startswith(("+", "-")) else text
     if unsigned == "0":
         return 0
-    if not unsigned or len(text) > _DURATION_MAX_LENGTH or _DURATION_TERM.sub("", unsigned):
+    if not unsigned or len(text) > _MAX_DURATION_LENGTH or _DURATION_TERM.sub("", unsigned):
         return None
     total = 0
     for whole, fraction, unit in _DURATION_TERM.findall(unsigned):

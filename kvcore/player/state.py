@@ -25,8 +25,8 @@ from typing import Any, TypeAlias
 
 from kvcore.viz.figure import Table
 
-_ENTRIES_COUNT = 50  # per log; the player displays about 20
-_CALLS_COUNT = 2  # per client
+_MAX_ENTRIES = 50  # per log; the player displays about 20
+_MAX_CALLS = 2  # per client
 
 StatePatch: TypeAlias = Mapping[str, Any]
 PlayerState: TypeAlias = dict[str, Any]
@@ -57,12 +57,12 @@ def prune_state(state: PlayerState) -> PlayerState:
     for group in state.get("groups", {}).values():
         for part in (group, *group.get("replicas", {}).values()):
             for name in [name for name in ("log", "truncated", "revisions") if name in part]:
-                part[name] = dict(list(part[name].items())[-_ENTRIES_COUNT:])
+                part[name] = dict(list(part[name].items())[-_MAX_ENTRIES:])
     calls: dict[str, list[str]] = {}
     for number, call in state.get("operations", {}).items():
         calls.setdefault(call["client"], []).append(number)
     for numbers in calls.values():
-        for number in numbers[:-_CALLS_COUNT]:
+        for number in numbers[:-_MAX_CALLS]:
             del state["operations"][number]
     return state
 

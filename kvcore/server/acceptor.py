@@ -14,7 +14,7 @@ from weakref import WeakSet
 
 _RETRY_S = 0.02
 _WARNING_INTERVAL_S = 60.0
-_BATCH_COUNT = 64  # accepts per event-loop iteration
+_MAX_ACCEPTS = 64  # accepts per event-loop iteration
 
 
 class Acceptor:
@@ -63,7 +63,7 @@ class Acceptor:
         free_slots = self._count_free_slots()
         if not free_slots:
             self._back_off(f"it uses all {self._max_sockets} of its file descriptors")
-        for _ in range(min(free_slots, _BATCH_COUNT)):
+        for _ in range(min(free_slots, _MAX_ACCEPTS)):
             try:
                 sock, _ = listening.accept()
             except (BlockingIOError, ConnectionAbortedError):

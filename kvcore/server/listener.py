@@ -20,7 +20,7 @@ from kvcore.node.config import NodeConfig
 from kvcore.server.acceptor import Acceptor
 from kvcore.server.driver import Driver
 
-BACKLOG_COUNT = 1024  # length of the kernel's accept queue
+MAX_BACKLOG = 1024  # length of the kernel's accept queue
 _BIND_ATTEMPTS = 100  # to find a port that is free on both IPv4 and IPv6
 _OTHER_FAMILY = {"127.0.0.1": "::1", "localhost": "::1", "0.0.0.0": "::", "": "::", "::": "0.0.0.0"}  # noqa: S104
 
@@ -57,7 +57,7 @@ class Listener:
             return
         for sock in self._sockets:
             server = await loop.create_server(
-                make_protocol, sock=sock, backlog=BACKLOG_COUNT, **options
+                make_protocol, sock=sock, backlog=MAX_BACKLOG, **options
             )
             self._servers.append(server)
 
@@ -109,7 +109,7 @@ def _listen(host: str, port: int, port_flag: str, host_flag: str) -> socket.sock
 
 def _bind_socket(host: str, port: int) -> socket.socket:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    return socket.create_server((host, max(port, 0)), family=family, backlog=BACKLOG_COUNT)
+    return socket.create_server((host, max(port, 0)), family=family, backlog=MAX_BACKLOG)
 
 
 def _make_listen_error(

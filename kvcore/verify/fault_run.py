@@ -60,7 +60,7 @@ from kvcore.sim.faults.nemesis import (
 )
 from kvcore.sim.faults.operations import BucketEntry, History
 from kvcore.sim.faults.server_faults import SHORT_HISTORY
-from kvcore.sim.faults.ttl_workload import STREAM, Leases
+from kvcore.sim.faults.ttl_workload import STREAM, TtlWorkload
 from kvcore.sim.faults.workload import Workload, WorkloadConfig
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.sim.hosts.host import SimulatedHost
@@ -102,14 +102,14 @@ class FaultRunConfig(FrozenStruct):
     duration_range: tuple[float, float] = (0.3, 1.2)  # seconds, see `nemesis.schedule`
     between: tuple[float, float] = (0.2, 0.8)
     is_aimed: bool = False  # whether most faults wait for an event, see `nemesis.aim_faults`
-    calm: float = 0.3  # seconds without faults, before the first and after the last
+    fault_free_seconds: float = 0.3  # before the first fault and after the last
     operations: int = 220  # clients continue until they have issued at least this many
     work: WorkloadConfig = field(default_factory=WorkloadConfig)
     rules: Mapping[str, Callable[..., Any]] = {}  # keyword arguments for `Simulation.swap`
     factories: Factories = FACTORIES
     consensus: MakeConsensus | None = None  # instead of kvcore's own Raft
     check_invariants: bool = True  # whether to check the invariants
-    has_leases: bool = False  # whether a client also uses messages with a time to live
+    has_ttl_workload: bool = False  # whether a client also uses messages with a time to live
     schedule: Sequence[Fault] | None = None  # a fixed schedule instead of a random one
     startup: Startup | None = None  # None: all servers start at once and know the members
     bug: Bug = no_bug  # see `injected_bugs.py`
@@ -130,7 +130,7 @@ OPERATIONAL_CONFIG = FaultRunConfig(
     duration_range=(0.3, 1.5),
     between=(0.2, 1.0),
     is_aimed=True,
-    has_leases=True,
+    has_ttl_workload=True,
 )
 
 
@@ -171,7 +171,7 @@ def draw_config(seed: int) -> FaultRunConfig:
             has_quiet_watchers=has_quiet_watchers,
             limits_consumers=has_quiet_watchers and watch_rng.random() < 0.5,
         ),
-        has_leases=rng.random() < 0.3,
+        has_ttl_workload=rng.random() < 0.3,
         thresholds=draw_thresholds(seed) if has_small_thresholds else {},
         interruptions=rare_rng.choice((0, 1, 3)) if has_small_thresholds else 0,
         stops_clients_early=rare_rng.random() < 0.4,
@@ -412,7 +412,7 @@ async def _run_workload_with_faults(
     stray_disks: Mapping[str, SimulatedDisk],
     outcome: FaultRunResult,
 ) -> None:
-    rng = Random(f"storm {outcome.seed}")
+    rng = Random(f"storm {outcome.seed}")  # rewording this string would change every seed's run
     workload = Workload(simulation.connect, lambda: simulation.now, rng, config.work)
     outcome.history = workload.history
     group = f"KV_{config.work.bucket}"
@@ -422,10 +422,10 @@ async def _run_workload_with_faults(
     for name in simulation.hosts if config.rules else ():
         simulation.swap(name, **config.rules)
     await workload.start()
-    leases = Leases(simulation.connect, lambda: simulation.elapsed, config.replicas)
+    ttl_workload = TtlWorkload(simulation.connect, lambda: simulation.elapsed, config.replicas)
     subjects = {group: f"$KV.{config.work.bucket}.key"}
-    if config.has_leases:
-        await leases.start()
+    if config.has_ttl_workload:
+        await ttl_workload.start()
         subjects[STREAM] = "lease.1"
     service = ServiceObserver(simulation, subjects)
     outcome.faults = _choose_faults(rng, config, outcome.seed)
@@ -440,10 +440,10 @@ async def _run_workload_with_faults(
     await workload.stop()
     if outcome.has_failed_consensus:
         return
-    if config.has_leases:
-        await leases.stop()
+    if config.has_ttl_workload:
+        await ttl_workload.stop()
     service.stop()
-    service.check_leases(leases.reads)
+    service.check_leases(ttl_workload.reads)
     outcome.violations += service.violations.values()
     if config.ends_quietly:
         await _check_quiet_end(simulation, outcome)
@@ -467,14 +467,14 @@ async def _inject_faults(
 
     if config.stops_clients_early:
         nemesis.on_inject = stop_clients_during_last_fault
-    await asyncio.sleep(config.calm)
+    await asyncio.sleep(config.fault_free_seconds)
     await nemesis.run()
     outcome.injected = nemesis.injected
     if outcome.has_failed_consensus:
         return
     async with interrupter.lock:
         await _wait_for_leader(nemesis.simulation, nemesis.group, outcome)
-    await asyncio.sleep(config.calm)
+    await asyncio.sleep(config.fault_free_seconds)
     operations = workload.history.operations
     while len(operations) < config.operations and not workload.is_stopping:  # noqa: ASYNC110
         await asyncio.sleep(_STEP_SECONDS)  # polls in virtual time
@@ -518,7 +518,7 @@ async def _check_servers_respond(
         while True:
             try:
                 await js.stream_info(f"KV_{config.work.bucket}")
-                if config.has_leases:
+                if config.has_ttl_workload:
                     await js.publish("lease.last", b"v", headers={"Nats-TTL": "1s"})
                 await (await js.key_value(config.work.bucket)).get("missing")
             except KeyNotFoundError:

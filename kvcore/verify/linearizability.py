@@ -34,8 +34,8 @@ from kvcore.verify.shrinking import remove_unneeded
 
 Validity: TypeAlias = Literal["valid", "invalid", "unknown"]
 
-STEPS_COUNT = 1_000_000
-_PART_STEPS_COUNT = 10_000  # search budget per candidate while minimizing a counterexample
+MAX_STEPS = 1_000_000
+_MAX_PART_STEPS = 10_000  # search budget per candidate while minimizing a counterexample
 _FIRST_PART_COUNT = 8  # operations
 _NEVER: Nanos = 1 << 100  # after the end of any history
 _UNRECORDED, _DELETED = "unrecorded", "deleted"  # effects of a write besides value and revision
@@ -59,7 +59,7 @@ class LinearizabilityReport(FrozenStruct):
         return "\n".join(lines + [f"    {operation.line()}" for operation in self.counterexample])
 
 
-def check_linearizability(history: History, *, steps: int = STEPS_COUNT) -> LinearizabilityReport:
+def check_linearizability(history: History, *, steps: int = MAX_STEPS) -> LinearizabilityReport:
     """Check whether a history is linearizable, giving up after `steps` search steps."""
     operations = [op for op in history.operations if op.result == "ok" or _is_unknown(op)]
     result, search = _search(operations, steps)
@@ -392,11 +392,11 @@ def _minimize_counterexample(
     """
     latest_start = search.latest_start()
     key_operations = [op for op in operations if op.key == search.key and op.began <= latest_start]
-    if failed_search := _search(key_operations, _PART_STEPS_COUNT)[1]:
+    if failed_search := _search(key_operations, _MAX_PART_STEPS)[1]:
         operations, search = key_operations, failed_search
 
     def search_part(part: list[Operation]) -> _KeySearch | None:
-        return _search(_with_others_unknown(operations, part), _PART_STEPS_COUNT)[1]
+        return _search(_with_others_unknown(operations, part), _MAX_PART_STEPS)[1]
 
     needed = [op for op in operations if op.result == "ok"]
     count = _FIRST_PART_COUNT

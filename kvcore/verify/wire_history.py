@@ -21,7 +21,7 @@ from kvcore.sim.faults.operations import History, Operation, OperationKind
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.simulation import Simulation
 from kvcore.sim.tracing.kv_protocol import KeyRequest, parse_object, parse_reply, parse_request
-from kvcore.verify.linearizability import STEPS_COUNT, check_linearizability
+from kvcore.verify.linearizability import MAX_STEPS, check_linearizability
 
 _NO_MESSAGE_FOUND = 10037
 _FIRST_SERVER_ERROR = 500
@@ -62,7 +62,7 @@ def _may_be_stale(simulation: Simulation, get: Exchange) -> bool:
 
 
 def assert_linearizable(
-    simulation: Simulation, bucket: str, *, stale_gets: bool = False, steps: int = STEPS_COUNT
+    simulation: Simulation, bucket: str, *, stale_gets: bool = False, steps: int = MAX_STEPS
 ) -> None:
     """Check the history from `derive_history`, giving up after `steps` search steps.
 

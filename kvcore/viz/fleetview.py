@@ -22,7 +22,7 @@ from kvcore.viz.text_width import width
 
 _LEFT, _NAME_WIDTH, _RIGHT, _TOP, _ROW = 16, 34, 16, 70, 16
 _BASELINES = (44, 58)  # of the event labels
-_TICKS_COUNT = 8
+_MAX_TICKS = 8
 _CRASHED = "watcher crashed"
 _VERSION_STYLES = ("boxed", "leader", "client", "candidate")  # in the order in which they appear
 
@@ -181,7 +181,7 @@ def _draw_faults(
 
 
 def _draw_axis(canvas: Canvas, until: float, scale: float, bottom: float) -> None:
-    step = round_step(until / _TICKS_COUNT)
+    step = round_step(until / _MAX_TICKS)
     for number in range(int(until / step) + 1):
         text = f"{number * step:g}" if number else "0 s"
         canvas.text(_to_x(number * step, scale), bottom + 14, text, "small follower")

@@ -20,7 +20,7 @@ from kvcore.viz.figure import Picture, Table
 from kvcore.viz.spacetime_canvas import SpaceTimeCanvas
 
 CallOutcome: TypeAlias = Literal["ok", "failed", "unknown"]
-_DESCRIBED_COUNT = 8  # operations, and server events, that the alt text names
+_MAX_DESCRIBED = 8  # operations, and server events, that the alt text names
 
 
 class TimelineCall(FrozenStruct):
@@ -258,8 +258,8 @@ def _is_sent_by_leader(leadership: LeaderTerm, message: TimelineMessage) -> bool
 
 def _build_alt_text(title: str, timeline: Timeline) -> str:
     calls = _sort_by_arrival(timeline.operations)
-    described = "; ".join(f"{call.client} {call.text}" for call in calls[:_DESCRIBED_COUNT])
-    more = len(calls) - _DESCRIBED_COUNT
+    described = "; ".join(f"{call.client} {call.text}" for call in calls[:_MAX_DESCRIBED])
+    more = len(calls) - _MAX_DESCRIBED
     tail = f" and {more} more" if more > 0 else ""
     text = f"{title}: lanes {', '.join(timeline.lanes)}."
     if calls or not timeline.has_server_events:
@@ -272,7 +272,7 @@ def _build_alt_text(title: str, timeline: Timeline) -> str:
         text += f" {outage.server} {outage.label} at {outage.start:.0f} ms."
     events = [f" {w.server}: {w.label}." for w in timeline.disk_writes]
     events += [f" {mark.server}: {mark.label}." for mark in timeline.marks]
-    text += "".join(events[:_DESCRIBED_COUNT])
+    text += "".join(events[:_MAX_DESCRIBED])
     text += "".join(f" {band.label}." for band in timeline.bands)
     if timeline.messages:
         lost = sum(message.outcome == "lost" for message in timeline.messages)

@@ -21,11 +21,11 @@ Point: TypeAlias = tuple[float, float]
 _LEFT, _RIGHT, _TOP = 52, 700, 72
 _LANE, _AXIS_GAP = 68, 48  # between lanes; from the last lane to the axis
 _BAR = 20
-_TICKS_COUNT = 9
+_MAX_TICKS = 9
 _LABEL_GAPS = (5, 14, 24, 36)  # horizontal distances to try between a label and its subject
 _MAX_LABEL_WIDTH = 480
-_MAX_LABELS_COUNT = 100  # more would not fit, and searching for their spots is slow
-_MIN_SERIES_COUNT = 3
+_MAX_LABELS = 100  # more would not fit, and searching for their spots is slow
+_MIN_SERIES_LENGTH = 3
 _INKS = {"ok": "client", "failed": "lost", "unknown": "unknown", "fsync": "ink"}
 
 
@@ -80,7 +80,7 @@ class SpaceTimeCanvas(Struct):
             color = "client" if lane in self.clients else "follower"
             canvas.text(16, y + 4, lane, f"bold {color}")
             canvas.line(self.left, y, _RIGHT, y, "line-edge")
-        step = round_step(self.span / _TICKS_COUNT, 0.1)
+        step = round_step(self.span / _MAX_TICKS, 0.1)
         canvas.line(self.left, self.bottom, _RIGHT, self.bottom, "line-edge")
         for number in range(int(self.span / step) + 1):
             x = self.x(number * step)
@@ -206,7 +206,7 @@ class SpaceTimeCanvas(Struct):
                 self._label_losses(label, sender_y, [cross for _, cross in series])
         distinct = dict.fromkeys(self.queued)  # a broadcast is lost at a single point
         ranked = sorted(distinct, key=lambda label: label[0])
-        for rank, anchors, text, style in ranked[:_MAX_LABELS_COUNT]:
+        for rank, anchors, text, style in ranked[:_MAX_LABELS]:
             length = width(text, style)
             sides = _SIDES.get(rank, (1, -1))
             spots = [
@@ -239,7 +239,7 @@ class SpaceTimeCanvas(Struct):
         count = len({x for x, _ in crosses})  # a broadcast counts once
         for x, y in crosses:
             near, far = (y - 14, y + 22) if sender_y < y else (y + 22, y - 14)
-            if count >= _MIN_SERIES_COUNT:
+            if count >= _MIN_SERIES_LENGTH:
                 anchors = _spread(x, crosses[-1][0], (far, near))
                 self._queue(_Rank.SERIES, anchors, f"{text} ({count} times)", "bold lost")
                 return

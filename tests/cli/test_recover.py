@@ -118,10 +118,10 @@ def test_damaged_store_is_recovered_only_into_a_new_cluster(store, capsys, monke
 def test_names_the_disks_that_may_hold_a_missing_bucket(tmp_path, capsys):
     servers = ClusterHarness(5)
     servers.make("x", 3)
-    survivor = next(name for name in servers.names if name not in servers.hosts("x"))
+    survivor = next(name for name in servers.names if name not in servers.replicas("x"))
     save_store(servers, survivor, tmp_path)
     assert recover(tmp_path, survivor, skip_prompt=True) == 0
-    holders = ", ".join(sorted(servers.hosts("x")))
+    holders = ", ".join(sorted(servers.replicas("x")))
     advice = f"keep the disks of {holders} and of any removed server"
     assert f"KV_x  no replica here: {advice}\n" in capsys.readouterr().out
 

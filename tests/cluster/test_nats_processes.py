@@ -51,7 +51,7 @@ async def wait_for_leader(cluster, name, within=HANG_S):
     """Wait until a majority agrees on a leader, and return its name."""
     deadline = time.monotonic() + within
     while not (leader := await cluster.leader(name)):
-        assert time.monotonic() < deadline, f"nobody leads within {within} s"
+        assert time.monotonic() < deadline, f"no leader within {within} s"
     return leader
 
 
@@ -146,14 +146,14 @@ def test_placement_probe_detects_a_peer_without_a_status_report():
     asyncio.run(run_and_close(main))
 
 
-@pytest.mark.parametrize("verb", ["partition", "heal"])
-def test_partition_is_rejected_and_suggests_docker(verb):
+@pytest.mark.parametrize("method", ["partition", "heal"])
+def test_partition_is_rejected_and_suggests_docker(method):
     require("go")
 
     async def main():
         cluster = Cluster.nats_processes(1)
         with pytest.raises(NotSupportedError, match=r'Use Cluster\.docker\(3, image="nats"\)'):
-            await getattr(cluster, verb)()
+            await getattr(cluster, method)()
         with pytest.raises(
             NotSupportedError, match=r"does not support power_cut\. Use Cluster\.sim\(\)"
         ):

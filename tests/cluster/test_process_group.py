@@ -181,17 +181,17 @@ def test_partition_applies_to_paused_server(three):
 
 
 def test_rejects_invalid_partition_groups(tmp_path):
-    fleet = ProcessGroup(3, tmp_path, (), Credentials())
+    group = ProcessGroup(3, tmp_path, (), Credentials())
     with pytest.raises(ValueError, match="no server or client 'n9'; choose from n1, n2, n3"):
-        fleet.partition([["n9"]])
+        group.partition([["n9"]])
     with pytest.raises(ValueError, match="n1 is in two groups"):
-        fleet.partition([["n1"], ["n1", "n2"]])
+        group.partition([["n1"], ["n1", "n2"]])
     with pytest.raises(TypeError, match=r"a list of names, such as \['n1'\]"):
-        fleet.partition(["n1"])
+        group.partition(["n1"])
     with pytest.raises(ValueError, match="specify a server"):
-        fleet.get_member(None)
-    fleet.partition([["n1"], ["n2"]])
-    assert [fleet.cut_from(name) for name in ("n1", "n2", "n3")] == [
+        group.get_member(None)
+    group.partition([["n1"], ["n2"]])
+    assert [group.cut_from(name) for name in ("n1", "n2", "n3")] == [
         ("n2", "n3"),
         ("n1", "n3"),
         ("n1", "n2"),

@@ -25,7 +25,7 @@ def test_fault_methods_behave_as_on_other_backends() -> None:
             bucket = await client.jetstream().create_key_value(bucket="b", replicas=3)
             await bucket.put("k", b"1")
             await cluster.crash("n2")
-            assert [card.status for card in cluster.servers] == ["up", "crashed", "up"]
+            assert [handle.status for handle in cluster.servers] == ["up", "crashed", "up"]
             await bucket.put("k", b"2")
             await cluster.restart("n2")
             again = await cluster.connect(servers=[cluster.servers[1].url])

@@ -71,7 +71,7 @@ async def run_scenario(cluster: BaseCluster, *, cut: bool = True) -> PartitionTr
     first = await cluster.connect()
     await first.jetstream().create_key_value(bucket=BUCKET, replicas=3, history=64)
     leader = await wait_for_leader(cluster)
-    at = {card.name: card.url for card in cluster.servers}
+    at = {handle.name: handle.url for handle in cluster.servers}
     other = next(name for name in at if name != leader)
     lone = await cluster.connect(servers=[at[leader]], allow_reconnect=False)
     lone_kv = await lone.jetstream(timeout=1.0 if cut else HANG_S).key_value(BUCKET)

@@ -17,7 +17,7 @@ from tests.support.require import find
 ABOUT = """\
 Run random nats-py scripts on a new kvcore server and a new nats-server, and compare every
 result. The same seed always generates the same script. A script that differs in three
-consecutive runs is shrunk and printed as a program; otherwise it is listed as unsteady. A
+consecutive runs is shrunk and printed as a program; otherwise it is listed as flaky. A
 timeout on kvcore counts the first time. Allowed differences are in
 tests/differential/permissions.py. Unused entries are reported, which is normal in a short run.
 """
@@ -56,12 +56,12 @@ async def run(first: int, count: int, max_reports: int, *, outcomes: bool) -> in
             print(f"a permission that nothing needed: {entry}")
     for what, times in failed.most_common():
         print(f"{times:5} x {what}")
-    for ran in pair.unsteady[:max_reports]:
-        print(f"unsteady: seed {ran.script.seed}, step {ran.differences[0].at}")
+    for ran in pair.flaky[:max_reports]:
+        print(f"flaky: seed {ran.script.seed}, step {ran.differences[0].at}")
         for each in ran.differences[:6]:
             print(f"  {each.kind} {each}")
     print(
-        f"{done} scripts, {failed.total()} differ, {len(pair.unsteady)} unsteady, "
+        f"{done} scripts, {failed.total()} differ, {len(pair.flaky)} flaky, "
         f"{time.monotonic() - start:.1f} s"
     )
     stale_seeds = [

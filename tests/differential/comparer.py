@@ -14,7 +14,7 @@ from tests.differential.permissions import PERMISSIONS, Permission
 from tests.differential.session import Step
 
 ABSENT = "(absent)"
-LATE = "(in vain)"
+LATE = "(timeout)"
 
 
 @dataclass(frozen=True, slots=True)

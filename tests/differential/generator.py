@@ -57,8 +57,8 @@ class Generator:
     def pick(self, choices: Sequence[Any]) -> Any:
         return self.random.choice(choices)
 
-    def chance(self, of: float) -> bool:
-        return self.random.random() < of
+    def chance(self, probability: float) -> bool:
+        return self.random.random() < probability
 
     def key(self) -> str:
         return self.random.choices(KEYS, (6, 3, 3, 1, 1))[0]

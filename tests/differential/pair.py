@@ -1,7 +1,7 @@
 """Run scripts concurrently on one kvcore server and one nats-server.
 
 nats-server's replies can depend on thread scheduling, so a difference counts only if it occurs in
-three consecutive runs. Otherwise the script is listed as `unsteady`. A timeout on kvcore counts the
+three consecutive runs. Otherwise the script is listed as `flaky`. A timeout on kvcore counts the
 first time.
 """
 
@@ -47,7 +47,7 @@ class Pair:
     theirs: str
     comparer: Comparer = field(default_factory=Comparer)
     outcomes: Counter[tuple[str, str]] = field(default_factory=Counter)
-    unsteady: list[ScriptComparison] = field(default_factory=list)
+    flaky: list[ScriptComparison] = field(default_factory=list)
     count: Iterator[int] = field(default_factory=lambda: itertools.count(1))
 
     async def once(self, script: Script, alter: Alter = as_is) -> ScriptComparison:
@@ -68,7 +68,7 @@ class Pair:
                 break
             again = await self.once(script)
         if first.differences and not again.differences:
-            self.unsteady.append(first)
+            self.flaky.append(first)
         return again
 
     async def all(self, scripts: Iterable[Script]) -> AsyncIterator[ScriptComparison]:

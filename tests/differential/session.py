@@ -223,7 +223,10 @@ class Session:
         """
         before = await self.stop()
         puts = (self.kv.put(key, b"%d" % at) for at in range(count))
-        return {"heard": before, "revisions": await asyncio.gather(*puts, return_exceptions=True)}
+        return {
+            "received": before,
+            "revisions": await asyncio.gather(*puts, return_exceptions=True),
+        }
 
     async def expired(self, key: str) -> dict[str, int]:
         """Wait until the key's last message is gone."""
@@ -310,7 +313,7 @@ class Session:
             return not behind and inner._pending_queue.empty() and watch.is_begun()
 
         try:
-            await self.until(is_caught_up, f"heard the last of {watch.pattern}")
+            await self.until(is_caught_up, f"received the last of {watch.pattern}")
         except NotYetError as error:
             received, begun = inner._jsi._sseq, watch.is_begun()
             raise NotYetError(f"{error}: {received} of {awaited}, begun: {begun}") from None
@@ -385,7 +388,7 @@ class Session:
                 ack.seq
             )
 
-        await self.until(last_is_here, "heard the last copy")
+        await self.until(last_is_here, "received the last copy")
         received, self.received = self.received, []
         return [describe_message(message) for message in received]
 

@@ -7,7 +7,7 @@ from tests.differential.script import Op
 from tests.differential.session import NotYetError, Step
 from tests.support.call_records import walk
 
-LATE_KINDS = [NotYetError("d1: never heard the last"), TimeoutError()]
+LATE_KINDS = [NotYetError("d1: never received the last"), TimeoutError()]
 
 
 def step(value: object) -> Step:

@@ -43,25 +43,25 @@ IMPOSSIBLE = b"NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 999999999\r\n\r\
 InjectFault = Callable[[ProcessGroup, list[str]], None]
 
 
-def kill(fleet: ProcessGroup, names: list[str]) -> None:
+def kill(group: ProcessGroup, names: list[str]) -> None:
     """Send SIGKILL to all the named servers at once."""
     for name in names:
-        fleet.get_member(name).process.kill()
+        group.get_member(name).process.kill()
     for name in names:
-        fleet.crash(name)
+        group.crash(name)
 
 
-def cut_power(fleet: ProcessGroup, names: list[str]) -> None:
-    kill(fleet, names)
+def cut_power(group: ProcessGroup, names: list[str]) -> None:
+    kill(group, names)
     for name in names:
-        fleet.power_cut(name)
+        group.power_cut(name)
 
 
 class Rounds:
     """A three-server cluster, its workload, and the expected state after each round."""
 
-    def __init__(self, fleet: ProcessGroup, engine: str) -> None:
-        self.fleet = fleet
+    def __init__(self, group: ProcessGroup, engine: str) -> None:
+        self.group = group
         self.model = Model()
         self.random = Random(engine)
         self.load = Load(self.model, self.random)
@@ -72,23 +72,23 @@ class Rounds:
             assert "error" not in answer, answer
 
     def wire(self, name: str) -> RawClient:
-        return RawClient(self.fleet.get_member(name).port, CONNECT)
+        return RawClient(self.group.get_member(name).port, CONNECT)
 
-    def round(self, number: int, hurt: InjectFault) -> None:
+    def round(self, number: int, inject_fault: InjectFault) -> None:
         """Run one round. The number of failed servers cycles through 1, 2 and 3."""
         names = self.random.sample(NAMES, number % 3 + 1)
         if number % 2 == 0 and self.leader() not in names:
             names[-1] = self.leader()
         with self.wire(names[0]) as wire:
             in_flight = self.load.run(
-                wire, ACKS + self.random.randrange(400), partial(hurt, self.fleet, names)
+                wire, ACKS + self.random.randrange(400), partial(inject_fault, self.group, names)
             )
         assert in_flight > 0, "no writes were in flight"
-        down = [name for name in NAMES if self.fleet.get_member(name).status != "up"]
+        down = [name for name in NAMES if self.group.get_member(name).status != "up"]
         for name in down:
-            self.fleet.begin_restart(name)
+            self.group.begin_restart(name)
         for name in down:
-            self.fleet.wait(lambda name=name: self.fleet.is_listening(name))
+            self.group.wait(lambda name=name: self.group.is_listening(name))
         eventually(lambda: self.is_back(names[0]), what="the bucket takes writes again")
         with self.wire(names[0]) as wire:
             self.model.check(
@@ -157,23 +157,25 @@ class Rounds:
         return False
 
 
-def run_rounds(tmp_path: Path, engine: str, hurt: InjectFault, *flags: str, count: int) -> Rounds:
+def run_rounds(
+    tmp_path: Path, engine: str, inject_fault: InjectFault, *flags: str, count: int
+) -> Rounds:
     """Run `count` rounds. Raise `LostError` if the bucket doesn't match the model."""
     if engine == "rocksdb":
         require("rocksdb")
-    fleet = ProcessGroup(3, tmp_path, flags, Credentials(is_public=True))
+    group = ProcessGroup(3, tmp_path, flags, Credentials(is_public=True))
     try:
-        fleet.start()
-        runner = Rounds(fleet, engine)
+        group.start()
+        runner = Rounds(group, engine)
         for number in range(count):
-            runner.round(number, hurt)
+            runner.round(number, inject_fault)
     finally:
-        fleet.end()
+        group.end()
     return runner
 
 
 @pytest.mark.parametrize(
-    ("hurt", "engine", "count"),
+    ("inject_fault", "engine", "count"),
     [
         (kill, "rocksdb", ROUNDS),
         (cut_power, "file", ROUNDS),
@@ -182,16 +184,16 @@ def run_rounds(tmp_path: Path, engine: str, hurt: InjectFault, *flags: str, coun
     ],
 )
 def test_server_failures_lose_no_acked_write(
-    tmp_path: Path, hurt: InjectFault, engine: str, count: int
+    tmp_path: Path, inject_fault: InjectFault, engine: str, count: int
 ) -> None:
-    runner = run_rounds(tmp_path, engine, hurt, count=count)
+    runner = run_rounds(tmp_path, engine, inject_fault, count=count)
     assert runner.model.acked >= count * ACKS
     assert runner.load.refused > 0, "no compare-and-set was ever refused"
 
 
 def test_cluster_power_cut_loses_acked_writes_with_sync_interval(tmp_path: Path) -> None:
-    def cut_all(fleet: ProcessGroup, _names: list[str]) -> None:
-        cut_power(fleet, list(NAMES))
+    def cut_all(group: ProcessGroup, _names: list[str]) -> None:
+        cut_power(group, list(NAMES))
 
     with pytest.raises(LostError):
         run_rounds(tmp_path, "file", cut_all, "--sync", "interval", count=ROUNDS)

@@ -83,7 +83,7 @@ def test_repeated_overwrites_do_not_fill_disk(disk: Path) -> None:
         assert server.process.poll() is None
 
 
-@pytest.mark.parametrize("way", ["room", "purge", "restart"])
+@pytest.mark.parametrize("way", ["free space", "purge", "restart"])
 def test_full_disk_rejects_writes_serves_reads_and_recovers(disk: Path, way: str) -> None:
     async def hit_full_disk(url: str) -> None:
         async with await nats.connect(url) as client:
@@ -93,7 +93,7 @@ def test_full_disk_rejects_writes_serves_reads_and_recovers(disk: Path, way: str
             error = await fill_until_rejected(kv, disk)
             assert (error.err_code, error.description) == (10077, "no space left on device")
             assert (await kv.get("k7")).value == VALUE
-            if way == "room":
+            if way == "free space":
                 (disk / "other").unlink()
                 await put_until_accepted(kv)
             elif way == "purge":

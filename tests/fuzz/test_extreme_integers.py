@@ -98,7 +98,7 @@ class ExtremeRequests:
         query = {"subscriptions": True, "consumer": True, "config": True}
         query |= numbers(["offset", "limit", "cid", "state"])
         return rng.choice([
-            *((f"$JS.API.{verb}", body, None) for verb, body in api.items()),
+            *((f"$JS.API.{endpoint}", body, None) for endpoint, body in api.items()),
             (f"$SYS.REQ.SERVER.PING.{report.upper()}", query, None),
             (f"$JS.ACK.{name}.c.{number()}.{seq}.{count}.{number()}.{number()}", ack, None),
             (f"{name}.k", "", f"{rng.choice(HEADERS)}: {number()}{rng.choice(('', 'ns', 'h'))}"),

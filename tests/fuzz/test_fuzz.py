@@ -140,7 +140,7 @@ def line_end_inside(string: bytes, ours: bytes, theirs: bytes) -> bool:
 
 ALLOWED = {
     "nats-server refuses a subject again when the payload comes in a later read": repeated_error,
-    "a line end inside a subject would end a line at whoever gets the message": line_end_inside,
+    "a line end inside a subject would end a line at the subscriber": line_end_inside,
 }
 
 

@@ -68,7 +68,7 @@ def test_stream_create_is_idempotent(api):
     )
 
 
-@pytest.mark.parametrize("verb", ["CREATE", "UPDATE"])
+@pytest.mark.parametrize("endpoint", ["CREATE", "UPDATE"])
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
@@ -81,11 +81,11 @@ def test_stream_create_is_idempotent(api):
         ({"name": "KV_A", "bogus": 1}, 10025),
     ],
 )
-def test_rejects_malformed_stream_config(api, verb, body, expected):
-    answer = api.ask(f"STREAM.{verb}.KV_A", body)
-    assert answer["type"] == f"io.nats.jetstream.api.v1.stream_{verb.lower()}_response"
+def test_rejects_malformed_stream_config(api, endpoint, body, expected):
+    answer = api.ask(f"STREAM.{endpoint}.KV_A", body)
+    assert answer["type"] == f"io.nats.jetstream.api.v1.stream_{endpoint.lower()}_response"
     is_unnamed = body in (b"", b"null")
-    assert error_code(answer) == (10052 if verb == "UPDATE" and is_unnamed else expected)
+    assert error_code(answer) == (10052 if endpoint == "UPDATE" and is_unnamed else expected)
 
 
 def test_stream_update_returns_new_config(api):
@@ -440,15 +440,15 @@ def test_consumer_names_and_list_are_paged_and_sorted(api):
     assert (error_code(missing), missing["consumers"], missing["limit"]) == (10059, [], 0)
 
 
-@pytest.mark.parametrize(("verb", "code"), [("SNAPSHOT", 10064), ("RESTORE", 10062)])
-def test_snapshot_and_restore_errors_suggest_kvcore_copy(api, verb, code):
-    error = api.ask(f"STREAM.{verb}.KV_A", {"deliver_subject": "x"})["error"]
+@pytest.mark.parametrize(("endpoint", "code"), [("SNAPSHOT", 10064), ("RESTORE", 10062)])
+def test_snapshot_and_restore_errors_suggest_kvcore_copy(api, endpoint, code):
+    error = api.ask(f"STREAM.{endpoint}.KV_A", {"deliver_subject": "x"})["error"]
     assert error["err_code"] == code
     assert "`kvcore copy`" in error["description"]
 
 
 @pytest.mark.parametrize(
-    "verb", ["STREAM.NAMES", "STREAM.LIST", "STREAM.PURGE.KV_A", "CONSUMER.NAMES.KV_A"]
+    "endpoint", ["STREAM.NAMES", "STREAM.LIST", "STREAM.PURGE.KV_A", "CONSUMER.NAMES.KV_A"]
 )
 @pytest.mark.parametrize(
     "body",
@@ -466,8 +466,8 @@ def test_snapshot_and_restore_errors_suggest_kvcore_copy(api, verb, code):
     ],
     ids=lambda body: body[:20],
 )
-def test_rejects_malicious_json(api, verb, body):
-    assert api.refused(verb, body)[1] == 10025
+def test_rejects_malicious_json(api, endpoint, body):
+    assert api.refused(endpoint, body)[1] == 10025
 
 
 def test_replaces_lone_surrogate(api):

@@ -76,8 +76,8 @@ def api() -> ApiHarness:
     return api
 
 
-def refused(api: ApiHarness, verb: str, body: object = b"") -> tuple[int, int, str]:
-    return api.refused(verb, body)
+def refused(api: ApiHarness, endpoint: str, body: object = b"") -> tuple[int, int, str]:
+    return api.refused(endpoint, body)
 
 
 def test_cluster_info_lists_leader_and_followers():
@@ -168,7 +168,7 @@ def test_stream_and_consumer_responses_include_cluster_info(api):
     assert api.info("c", "R3")["cluster"] == cluster
 
 
-@pytest.mark.parametrize("verb", ["STREAM.LEADER.STEPDOWN.R3", "META.LEADER.STEPDOWN"])
+@pytest.mark.parametrize("endpoint", ["STREAM.LEADER.STEPDOWN.R3", "META.LEADER.STEPDOWN"])
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
@@ -185,8 +185,8 @@ def test_stream_and_consumer_responses_include_cluster_info(api):
         ({"bogus": 1}, (400, 10025, 'invalid JSON: json: unknown field "bogus"')),
     ],
 )
-def test_rejects_step_down_to_invalid_target(api, verb, body, expected):
-    assert api.refused(verb, body) == expected
+def test_rejects_step_down_to_invalid_target(api, endpoint, body, expected):
+    assert api.refused(endpoint, body) == expected
 
 
 @pytest.mark.parametrize(
@@ -226,7 +226,7 @@ def test_consumers_leader_steps_down_with_its_stream(api):
 
 
 @pytest.mark.parametrize(
-    ("verb", "body", "expected"),
+    ("endpoint", "body", "expected"),
     [
         ("STREAM.PEER.REMOVE.R3", {"peer": "n2"}, (503, 10075, "peer remap failed")),
         ("STREAM.PEER.REMOVE.R3", {"peer": "zz"}, (400, 10040, "peer not a member")),
@@ -248,8 +248,8 @@ def test_consumers_leader_steps_down_with_its_stream(api):
         ("SERVER.REMOVE", {}, (400, 10003, "bad request")),
     ],
 )
-def test_rejects_invalid_peer_or_server_removal(api, verb, body, expected):
-    assert api.refused(verb, body) == expected
+def test_rejects_invalid_peer_or_server_removal(api, endpoint, body, expected):
+    assert api.refused(endpoint, body) == expected
 
 
 def test_removed_peer_is_replaced_by_spare_server(api):
@@ -298,8 +298,8 @@ def test_account_usage_is_summed_across_servers(api):
 def test_standalone_server_rejects_cluster_requests():
     api = ApiHarness()
     api.make("S", subjects=["s"])
-    for verb in ("STREAM.LEADER.STEPDOWN.S", "STREAM.PEER.REMOVE.S"):
-        assert api.refused(verb) == (503, 10010, "JetStream clustering support required")
+    for endpoint in ("STREAM.LEADER.STEPDOWN.S", "STREAM.PEER.REMOVE.S"):
+        assert api.refused(endpoint) == (503, 10010, "JetStream clustering support required")
     assert "$JS.API.META.LEADER.STEPDOWN" not in api.core.subscriptions()
     assert api.core.stream_subscriptions("S") == []
 

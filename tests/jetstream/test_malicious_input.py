@@ -118,8 +118,8 @@ def test_rejects_too_many_subjects_or_filters():
     assert api.watch(filter_subjects=many[:256])["num_pending"] == 0
 
 
-@pytest.mark.parametrize("verb", ["CREATE", "UPDATE"])
-def test_rejects_too_many_source_filters(verb):
+@pytest.mark.parametrize("endpoint", ["CREATE", "UPDATE"])
+def test_rejects_too_many_source_filters(endpoint):
     api = ApiHarness()
     api.make("KV_o")
     api.make("KV_b")
@@ -135,7 +135,7 @@ def test_rejects_too_many_source_filters(verb):
         {"sources": [{"name": f"KV_{number}"} for number in range(257)]},
         {"mirror": alone},
     ):
-        answer = api.send(f"$JS.API.STREAM.{verb}.KV_b", {"name": "KV_b", **config})
+        answer = api.send(f"$JS.API.STREAM.{endpoint}.KV_b", {"name": "KV_b", **config})
         assert b"too many sources and source filters, maximum allowed is 256" in answer[0].payload
     api.make("KV_c", sources=[one])
 

@@ -74,7 +74,7 @@ def matches_any(patterns: tuple[str, ...], subject: str) -> bool:
     return not patterns or any(subjects.matches(pattern, subject) for pattern in patterns)
 
 
-@patch("kvcore.jetstream.stream.messages.PROBE_COUNT", 2)  # so that some probes miss
+@patch("kvcore.jetstream.stream.messages.MAX_PROBES", 2)  # so that some probes miss
 @settings(max_examples=100)
 @given(steps, filters, st.integers(0, 35))
 def test_index_queries_agree_with_linear_scan(script, patterns, at):
@@ -161,7 +161,7 @@ def test_next_seq_crosses_a_gap_of_any_length(small_slices, gap):
 
 
 def test_next_seq_finds_match_beyond_probe_and_first_slice(small_slices, monkeypatch):
-    monkeypatch.setattr("kvcore.jetstream.stream.messages.PROBE_COUNT", 2)
+    monkeypatch.setattr("kvcore.jetstream.stream.messages.MAX_PROBES", 2)
     messages, _ = build([("append", f"k.{key}", 0) for key in "aaaab"])
     assert messages.next_seq(("*.b",)) == 5
 

@@ -136,8 +136,8 @@ def test_progress_file_is_found_from_the_notebooks_folder(folders):
     assert progress_file.path() == wanted
     folders("clone/work/deeper")
     assert progress_file.path() == wanted
-    stranger = folders("work/stranger")
-    assert progress_file.path() == stranger / ".progress.json"
+    unrelated = folders("work/unrelated")
+    assert progress_file.path() == unrelated / ".progress.json"
 
 
 def test_progress_lists_what_was_tried(file, capsys, sample_course):

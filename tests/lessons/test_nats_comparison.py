@@ -429,15 +429,15 @@ def test_kvcore_timeouts_match_table():
             observed.append(await try_put(kv))
         quorum = (cluster.simulation.now - began) / 1e9
         others = [each for each in cluster.simulation.records if each.time >= began]
-        stood = next(each for each in others if each.kind == "election-timeout")
-        return leader, observed[-1], quorum, (stood.time - began) / 1e9
+        campaign = next(each for each in others if each.kind == "election-timeout")
+        return leader, observed[-1], quorum, (campaign.time - began) / 1e9
 
     seen = [run_isolated(scenario, seed=seed, servers=3) for seed in (*range(1, 6), 1)]
     assert seen[0] == seen[-1]
     assert get_expected("leader", "kvcore") == "the same in each run of a seed"
     shortest, longest = seconds(get_expected("election", "kvcore"))
     heartbeat = seconds(get_expected("heartbeat", "kvcore"))[0]
-    for _leader, last, quorum, stood in seen:
+    for _leader, last, quorum, campaign in seen:
         assert last == "refused"
-        assert shortest - heartbeat <= stood <= longest
+        assert shortest - heartbeat <= campaign <= longest
         assert quorum <= seconds(get_expected("quorum", "kvcore"))[1] + 2 * heartbeat

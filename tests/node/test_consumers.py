@@ -127,9 +127,9 @@ def test_waiting_pull_does_not_busy_loop(server):
     server.publish("$JS.API.CONSUMER.MSG.NEXT.KV_b.d", b'{"batch":1}', reply="_I.pull")
     server.sync()
     server.take_output()
-    turns = len(server.iterations)
+    iterations_before = len(server.iterations)
     server.wait(1)
-    assert len(server.iterations) - turns <= 2
+    assert len(server.iterations) - iterations_before <= 2
 
 
 def request_consumers(server, count):

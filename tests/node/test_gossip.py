@@ -103,10 +103,10 @@ def test_advertises_only_usable_client_address(settings, named):
     assert urls(servers.take_output(conn)) == [[A, *named]]
 
 
-@pytest.mark.parametrize("verb", ["", ".VARZ", ".CONNZ", ".ROUTEZ", ".HEALTHZ", ".STATSZ"])
-def test_each_server_replies_once_to_system_ping(verb):
+@pytest.mark.parametrize("endpoint", ["", ".VARZ", ".CONNZ", ".ROUTEZ", ".HEALTHZ", ".STATSZ"])
+def test_each_server_replies_once_to_system_ping(endpoint):
     servers = RouteHarness("a", "b", "c")
-    answers = servers.request(servers.client("b"), f"$SYS.REQ.SERVER.PING{verb}")
+    answers = servers.request(servers.client("b"), f"$SYS.REQ.SERVER.PING{endpoint}")
     assert sorted(answer["server"]["name"] for answer in answers) == ["a", "b", "c"]
     assert {answer["server"]["cluster"] for answer in answers} == {"C"}
 

@@ -55,10 +55,10 @@ def run_power_cuts(seed, early_acks=False, inject_bug=lambda fs: fs):
         assert commands == proposed[: len(commands)], "what was found is not what was proposed"
         del proposed[len(commands) :]
         for _ in range(rng.randrange(40)):
-            turn = [b"%d" % (number + place) for place in range(rng.randint(1, 5))]
-            number += len(turn)
-            proposed += turn
-            run.iterate(turn)
+            batch = [b"%d" % (number + place) for place in range(rng.randint(1, 5))]
+            number += len(batch)
+            proposed += batch
+            run.iterate(batch)
         disk.power_cut()
         again = GroupHarness(
             inject_bug(disk), lead=rng.random() < 0.5

@@ -75,7 +75,7 @@ def test_start_keeps_replicas_that_the_applied_metadata_does_not_know_yet():
     applied = servers.stores["a"]["file"].get(keys.state(keys.META_GID))
     servers.create("x")
     assert servers.put(servers.client("a"), "x", "k", b"v")
-    gid, store = servers.host("a", "x").group.gid, servers.stores["a"]["file"]
+    gid, store = servers.replica("a", "x").group.gid, servers.stores["a"]["file"]
     servers.stop("a")
     store.write(Batch([(keys.state(keys.META_GID), applied)], [keys.consumers(keys.META_GID)]))
     servers.restart("a", linked=False)

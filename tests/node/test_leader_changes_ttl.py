@@ -23,7 +23,7 @@ def fail_over(servers, how):
 def converged_messages(servers):
     """Assert that all replicas converge, and return their messages."""
     servers.until(lambda: servers.is_caught_up("b"))
-    found = [servers.contents(name, "b") for name in servers.hosts("b")]
+    found = [servers.contents(name, "b") for name in servers.replicas("b")]
     assert all(each == found[0] for each in found)
     return found[0]
 
@@ -82,7 +82,7 @@ def test_messages_due_during_election_expire(how):
         servers.restart(before)
     servers.wait(3)
     assert converged_messages(servers) == []
-    assert servers.host(servers.leader("b"), "b").stream.last_seq == 51
+    assert servers.replica(servers.leader("b"), "b").stream.last_seq == 51
 
 
 def consumer(servers, conn, **config):

@@ -37,8 +37,8 @@ class Server(NodeHarness):
     def update(self, name, **config):
         return self.ask(f"STREAM.UPDATE.{name}", {"name": name, **config})
 
-    def ask(self, verb, body=None):
-        answer = self.request(f"$JS.API.{verb}", body)
+    def ask(self, endpoint, body=None):
+        answer = self.request(f"$JS.API.{endpoint}", body)
         self.settle()
         return answer
 
@@ -244,7 +244,7 @@ def test_mirror_catches_up_in_batches(server):
     server.sync()
     server.make("M", mirror={"name": "O"})
     assert server.subjects_by_seq("M") == server.subjects_by_seq("O")
-    copied = [turn for turn in server.iterations if turn.sync is not None]
+    copied = [effects for effects in server.iterations if effects.sync is not None]
     assert len(copied) >= 3
 
 

@@ -205,12 +205,12 @@ def test_large_snapshot_does_not_block_ping(server):
     server.take_output()
     body = json.dumps({"stream_name": "KV_m", "config": config}).encode()
     server.publish("$JS.API.CONSUMER.CREATE.KV_m", body)
-    turns_before = len(server.iterations)
+    iterations_before = len(server.iterations)
     server.iterate(ClientData(1, b"PING\r\n"))
     server.wait(0.001)
     output = server.take_output()
     assert output.count(b"$JS.ACK") == 3000
-    assert len(server.iterations) - turns_before > 3
+    assert len(server.iterations) - iterations_before > 3
     assert output.index(b"PONG") < output.rindex(b"$JS.ACK")
 
 
@@ -224,7 +224,7 @@ def test_large_values_are_paced_to_avoid_slow_consumer(server):
     server.publish("$JS.API.CONSUMER.CREATE.KV_m", body)
     server.publish("$JS.API.DIRECT.GET.KV_m", b'{"multi_last":["$KV.m.>"]}')
     server.wait(0.001)
-    assert max(len(turn.writes.get(1, b"")) for turn in server.iterations) < 12_000_000
+    assert max(len(effects.writes.get(1, b"")) for effects in server.iterations) < 12_000_000
     output = server.take_output()
     assert b"Slow Consumer" not in output
     assert output.count(b"$JS.ACK") == 60
@@ -249,7 +249,7 @@ def test_without_jetstream_the_api_has_no_responders():
 def test_deletion_that_a_crash_interrupted_leaves_nothing_behind(kv):
     kv.publish("$KV.b.k", b"v")
     kv.sync()
-    (gid,) = (host.group.gid for host in kv.node.replicas)
+    (gid,) = (replica.group.gid for replica in kv.node.replicas)
     kv.publish("$JS.API.STREAM.DELETE.KV_b")  # written, and then the server stops
     again = NodeHarness({"file": kv.stores["file"], "memory": MemoryStorage()})
     again.sync()

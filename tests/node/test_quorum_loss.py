@@ -41,7 +41,9 @@ def test_rolling_restarts_lose_no_data(seed):
         servers.restart(name)
         servers.until(
             lambda: (
-                len(servers.hosts("m")) == 3 and servers.leader("m") and servers.is_caught_up("m")
+                len(servers.replicas("m")) == 3
+                and servers.leader("m")
+                and servers.is_caught_up("m")
             )
         )
         servers.wait(0.2)
@@ -53,7 +55,7 @@ def test_rolling_restarts_lose_no_data(seed):
 @pytest.mark.parametrize("size", [3, pytest.param(5, marks=pytest.mark.slow)])
 def test_majority_restart_resets_bucket_and_sends_advisory(size, seed):
     servers = cluster_with_memory_bucket(size, seed)
-    before = servers.host("a", "m").group.gid
+    before = servers.replica("a", "m").group.gid
     leader = servers.leader("m")
     gone = [leader, *(name for name in servers.names if name != leader)][: size // 2 + 1]
     for name in gone:
@@ -63,8 +65,8 @@ def test_majority_restart_resets_bucket_and_sends_advisory(size, seed):
     for name in gone:
         servers.restart(name)
     servers.until(lambda: servers.leader("m"), seconds=15)
-    servers.until(lambda: len(servers.hosts("m")) == size and servers.is_caught_up("m"))
-    assert servers.host("a", "m").group.gid > before
+    servers.until(lambda: len(servers.replicas("m")) == size and servers.is_caught_up("m"))
+    assert servers.replica("a", "m").group.gid > before
     assert b" 404 " in value(servers)
     events = stream_resets(servers)
     assert sorted({record.server for record in events}) == list(servers.names)
@@ -103,8 +105,8 @@ def test_bucket_resets_while_old_leader_is_down():
             servers.restart(name)
     servers.until(lambda: servers.leader("m"), seconds=15)
     servers.restart(leader)
-    servers.until(lambda: len(servers.hosts("m")) == 3 and servers.is_caught_up("m"))
-    assert len({host.group.gid for host in servers.hosts("m").values()}) == 1
+    servers.until(lambda: len(servers.replicas("m")) == 3 and servers.is_caught_up("m"))
+    assert len({replica.group.gid for replica in servers.replicas("m").values()}) == 1
 
 
 def test_surviving_leader_restores_restarted_followers():
@@ -114,7 +116,7 @@ def test_surviving_leader_restores_restarted_followers():
     for name in others:
         servers.crash(name)
         servers.restart(name)
-    servers.until(lambda: len(servers.hosts("m")) == 3 and servers.is_caught_up("m"))
+    servers.until(lambda: len(servers.replicas("m")) == 3 and servers.is_caught_up("m"))
     servers.wait(5)
     assert stream_resets(servers) == []
     assert value(servers).endswith(b"v")
@@ -136,7 +138,7 @@ def test_leaderless_reports_are_cleared():
     """A peer's report is dropped when it disconnects or finds a leader."""
     servers = cluster_with_memory_bucket()
     quorum_loss = servers.nodes[servers.meta_leader()].membership.quorum_loss
-    gid = servers.host("a", "m").group.gid
+    gid = servers.replica("a", "m").group.gid
     peer = next(name for name in servers.names if name != servers.meta_leader())
     report = LeaderReport(gid, is_leaderless=True, has_lost_log=True)
     quorum_loss.on_report(peer, report)
@@ -152,20 +154,20 @@ def test_no_reset_until_all_connected_replicas_report_leaderless():
     servers = cluster_with_memory_bucket()
     meta = servers.meta_leader()
     quorum_loss = servers.nodes[meta].membership.quorum_loss
-    gid = servers.host("a", "m").group.gid
+    gid = servers.replica("a", "m").group.gid
     for peer in servers.names:
         if peer != meta:
             quorum_loss.on_report(peer, LeaderReport(gid, is_leaderless=True, has_lost_log=True))
     servers.wait(1)
     assert stream_resets(servers) == []
-    assert servers.host(meta, "m").group.gid == gid
+    assert servers.replica(meta, "m").group.gid == gid
 
 
 def test_report_of_a_silent_server_does_not_reset_a_bucket():
     servers = cluster_with_memory_bucket()
     meta = servers.meta_leader()
     quorum_loss = servers.nodes[meta].membership.quorum_loss
-    gid = servers.host("a", "m").group.gid
+    gid = servers.replica("a", "m").group.gid
     report = LeaderReport(gid, is_leaderless=True, has_lost_log=True, voters=servers.names)
     silent, other = (name for name in servers.names if name != meta)
     quorum_loss.on_report(silent, report)

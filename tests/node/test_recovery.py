@@ -93,7 +93,7 @@ def test_lost_servers_and_recovered_cluster_reject_each_other():
     assert logged == {pair for new in "ade" for old in "bc" for pair in (new + old, old + new)}
     assert ("a", "b") in servers.pipes, "links stay open to avoid endless redialing"
     assert servers.put(servers.client("e"), "x", "k", b"new")["seq"] == 21
-    assert servers.host("b", "x").stream.last_seq == 20
+    assert servers.replica("b", "x").stream.last_seq == 20
 
 
 def test_empty_server_joins_recovered_cluster_despite_meeting_lost_server_first():
@@ -118,7 +118,7 @@ def test_interrupted_recovery_can_be_repeated():
     recover(servers, "a")
     start(servers, "a")
     servers.until(lambda: servers.leader("x") == "a")
-    assert servers.host("a", "x").stream.last_seq == 20
+    assert servers.replica("a", "x").stream.last_seq == 20
 
 
 def test_reports_surviving_data_per_stream():
@@ -136,7 +136,7 @@ def test_reports_surviving_data_per_stream():
 
 def test_partial_replica_is_reported_and_never_leads():
     servers = cluster()
-    gid = servers.host("a", "x").group.gid
+    gid = servers.replica("a", "x").group.gid
     for name in list(servers.nodes):
         servers.stop(name)
     stores = {engine: servers.stores["a"][engine] for engine in ENGINES}

@@ -148,14 +148,14 @@ def test_checks_the_republish_destination_that_the_stream_would_use(server, dest
     assert is_denied(server, OUTSIDE, "to", denied)
 
 
-@pytest.mark.parametrize("verb", ["DIRECT.GET.KV_b.$KV.b.*", "CONSUMER.CREATE.KV_b.c.$KV.b.>"])
-def test_wildcard_in_api_subject_does_not_reach_a_denied_key(server, verb):
-    server.publish(f"$JS.API.{verb}", conn=OUTSIDE)
-    assert is_denied(server, OUTSIDE, "to", f"$JS.API.{verb}")
+@pytest.mark.parametrize("endpoint", ["DIRECT.GET.KV_b.$KV.b.*", "CONSUMER.CREATE.KV_b.c.$KV.b.>"])
+def test_wildcard_in_api_subject_does_not_reach_a_denied_key(server, endpoint):
+    server.publish(f"$JS.API.{endpoint}", conn=OUTSIDE)
+    assert is_denied(server, OUTSIDE, "to", f"$JS.API.{endpoint}")
 
 
 @pytest.mark.parametrize(
-    ("verb", "body"),
+    ("endpoint", "body"),
     [
         ("CONSUMER.CREATE.KV_b", {"stream_name": "KV_b", "config": {"Deliver_Subject": "x"}}),
         ("CONSUMER.CREATE.KV_b", {"stream_name": "KV_b", "Config": {"deliver_subject": "x"}}),
@@ -164,5 +164,5 @@ def test_wildcard_in_api_subject_does_not_reach_a_denied_key(server, verb):
         ("STREAM.CREATE.S", {"name": "S", "republish": {"dest": "x.$1", "src": "S"}}),
     ],
 )
-def test_api_rejects_targets_that_the_check_does_not_recognize(server, verb, body):
-    assert "error" in server.request(f"$JS.API.{verb}", body, conn=READ)
+def test_api_rejects_targets_that_the_check_does_not_recognize(server, endpoint, body):
+    assert "error" in server.request(f"$JS.API.{endpoint}", body, conn=READ)

@@ -270,8 +270,8 @@ def test_interest_converges_under_random_changes(seed):
     conns = [servers.client(name) for name in "ab"]
     for step in range(300):
         conn, sid = rng.choice(conns), rng.randrange(8)
-        verb = rng.choice([f"SUB {rng.choice('xyz')}.* {sid}", f"UNSUB {sid}"])
-        servers.send_raw(conn, verb.encode() + b"\r\n", settle=False)
+        line = rng.choice([f"SUB {rng.choice('xyz')}.* {sid}", f"UNSUB {sid}"])
+        servers.send_raw(conn, line.encode() + b"\r\n", settle=False)
         if step % 50 == 49:
             servers.unlink("a", "b")
             servers.link("a", "b")

@@ -83,9 +83,9 @@ def put(server, key: str, payload: bytes = b"v", **headers: object) -> dict:
     return received.body
 
 
-def api(server, verb: str, body: object = None) -> dict:
+def api(server, endpoint: str, body: object = None) -> dict:
     payload = b"" if body is None else json.dumps(body).encode()
-    (received,) = send_request(server, f"$JS.API.{verb}", payload)
+    (received,) = send_request(server, f"$JS.API.{endpoint}", payload)
     return received.body
 
 
@@ -260,9 +260,9 @@ ERRORS = (
 )
 
 
-@pytest.mark.parametrize(("verb", "body", "words"), ERRORS)
-def test_error_codes_and_descriptions_match_nats_server(server, verb, body, words):
-    error = api(server, verb, body)["error"]
+@pytest.mark.parametrize(("endpoint", "body", "words"), ERRORS)
+def test_error_codes_and_descriptions_match_nats_server(server, endpoint, body, words):
+    error = api(server, endpoint, body)["error"]
     assert f"{error['code']}/{error['err_code']} {error['description']}" == words
 
 
@@ -273,12 +273,12 @@ def test_wrong_last_sequence_error_includes_current_sequence(server):
     assert refused["error"]["description"] == "wrong last sequence: 1"
 
 
-@pytest.mark.parametrize(("verb", "body"), [each[:2] for each in ERRORS])
-def test_error_response_type_matches_request(server, verb, body):
+@pytest.mark.parametrize(("endpoint", "body"), [each[:2] for each in ERRORS])
+def test_error_response_type_matches_request(server, endpoint, body):
     words = {"STREAM.INFO": "stream_info", "CONSUMER.INFO": "consumer_info"}
     words |= {"STREAM.MSG.GET": "stream_msg_get", "STREAM.CREATE": "stream_create"}
-    kind = next(name for start, name in words.items() if verb.startswith(start))
-    assert api(server, verb, body)["type"] == f"io.nats.jetstream.api.v1.{kind}_response"
+    kind = next(name for start, name in words.items() if endpoint.startswith(start))
+    assert api(server, endpoint, body)["type"] == f"io.nats.jetstream.api.v1.{kind}_response"
 
 
 def test_error_ack_has_error_stream_and_seq(server):
@@ -369,8 +369,8 @@ def test_mirror_info_has_positive_active_and_non_negative_lag(server):
 
 def test_replies_do_not_wait_for_timer(server):
     before = server.now
-    for verb in ("INFO", "STREAM.INFO.KV_b", "STREAM.NAMES", "CONSUMER.LIST.KV_b"):
-        assert "error" not in api(server, verb)
+    for endpoint in ("INFO", "STREAM.INFO.KV_b", "STREAM.NAMES", "CONSUMER.LIST.KV_b"):
+        assert "error" not in api(server, endpoint)
     put(server, "k")
     assert server.now - before < limits.MILLISECOND_NS
 
@@ -404,8 +404,8 @@ def test_missing_key_is_404_and_unavailable_direct_get_is_503(server):
     assert b"NATS/1.0 404" in missing.header
     api(server, "STREAM.CREATE.KV_c", bucket_config("c", allow_direct=False))
     for name in ("KV_c.$KV.c.k", "KV_none.$KV.none.k"):
-        (nobody,) = send_request(server, f"$JS.API.DIRECT.GET.{name}")
-        assert b"NATS/1.0 503" in nobody.header
+        (no_responders,) = send_request(server, f"$JS.API.DIRECT.GET.{name}")
+        assert b"NATS/1.0 503" in no_responders.header
 
 
 @pytest.mark.parametrize("subject", ["$KV.b.a..b", "$KV.b.", "$KV.b"])

@@ -450,8 +450,8 @@ def test_fault_run_opens_at_violating_reply(monkeypatch, tmp_path):
     opened = player(outcome)
     recording = opened._recording
     last = next(event for event in recording.events if event.until == recording.shown)
-    convicting = outcome.violations[-1].operations[-1]
-    assert f"replies to {convicting.client}: stored as revision" in last.text
+    violating = outcome.violations[-1].operations[-1]
+    assert f"replies to {violating.client}: stored as revision" in last.text
     (violation,) = [event for event in recording.events if event.kind == "violation"]
     assert violation.at == recording.shown
     assert outcome.violations[-1].text in violation.text

@@ -190,8 +190,8 @@ def test_client_that_never_reads_is_disconnected(run_with_monitoring, monkeypatc
         writer.transport.resume_reading()
         total = 0
         try:
-            while piece := await reader.read(1 << 20):
-                total += len(piece)
+            while chunk := await reader.read(1 << 20):
+                total += len(chunk)
         except ConnectionResetError:
             pass
         assert total < size
@@ -280,7 +280,7 @@ def test_host_check_prevents_dns_rebinding(host: str, is_known: bool) -> None:
 
 
 def test_malformed_request_gets_http_response_or_disconnect(run_with_monitoring) -> None:
-    pieces = [
+    chunks = [
         b"GET",
         b" ",
         b"/varz",
@@ -291,7 +291,7 @@ def test_malformed_request_gets_http_response_or_disconnect(run_with_monitoring)
         b"Host: a",
         b"?",
     ]
-    strings = [b"".join(some) for some in itertools.permutations(pieces, 3)][::7]
+    strings = [b"".join(some) for some in itertools.permutations(chunks, 3)][::7]
 
     async def scenario(connect) -> None:
         for data in strings:

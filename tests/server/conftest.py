@@ -13,7 +13,7 @@ class EchoCore:
 
     def __init__(self) -> None:
         self.events: list[Event] = []
-        self.turns: list[list[Event]] = []
+        self.iterations: list[list[Event]] = []
         self.wake: Nanos | None = None
         self._writes: dict[int, bytes] = {}
         self._closes: list[int] = []
@@ -45,7 +45,7 @@ class EchoCore:
                 self.wake = None
 
     def effects(self) -> Effects:
-        self.turns.append(self.events[sum(map(len, self.turns)) :])
+        self.iterations.append(self.events[sum(map(len, self.iterations)) :])
         batch, self._batch = self._batch, Batch()
         sync = None
         if batch:
@@ -83,7 +83,7 @@ class Disk(MemoryStorage):
     def sync(self) -> None:
         if self.fail_next == "sync":
             raise StorageError("input/output error")
-        if self.fail_next == "room":
+        if self.fail_next == "disk full":
             raise DiskFullError("no space left on device")
         self.journal.append("sync")
 

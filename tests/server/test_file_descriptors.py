@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.server.listener import BACKLOG_COUNT, Listener, bind
+from kvcore.server.listener import MAX_BACKLOG, Listener, bind
 from kvcore.server.main import new_event_loop
 from tests.support.raw_client import RawClient
 from tests.support.servers import command, running
@@ -79,7 +79,7 @@ def test_server_stores_writes_while_every_port_is_flooded():
 @pytest.mark.parametrize("max_sockets", [None, 10])
 def test_accepting_keeps_the_listen_backlog(run, max_sockets):
     async def read_backlog():
-        sock = socket.create_server(("127.0.0.1", 0), backlog=BACKLOG_COUNT)
+        sock = socket.create_server(("127.0.0.1", 0), backlog=MAX_BACKLOG)
         listener = Listener(sock)
         if max_sockets:
             listener.limit(max_sockets, print)
@@ -89,7 +89,7 @@ def test_accepting_keeps_the_listen_backlog(run, max_sockets):
         return struct.unpack_from("I", info, 28)[0]  # tcpi_sacked: a listener's backlog
 
     kernel_limit = int(Path("/proc/sys/net/core/somaxconn").read_text(encoding="utf-8"))
-    assert run(read_backlog()) == min(BACKLOG_COUNT, kernel_limit)
+    assert run(read_backlog()) == min(MAX_BACKLOG, kernel_limit)
 
 
 def test_closed_and_reset_connections_free_their_slots(run):

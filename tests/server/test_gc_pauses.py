@@ -33,15 +33,19 @@ def churn(servers):
         body = {"stream_name": "KV_b", "config": config}
         assert "error" not in servers.call_api("a", f"CONSUMER.CREATE.KV_b.{name}", body, 0)
     servers.ask(conn, "$JS.API.CONSUMER.MSG.NEXT.KV_b.p")
-    for verb in ("CONSUMER.DELETE.KV_b.gone", "STREAM.INFO.none", "STREAM.LEADER.STEPDOWN.KV_b"):
-        servers.call_api("a", verb)
+    for endpoint in (
+        "CONSUMER.DELETE.KV_b.gone",
+        "STREAM.INFO.none",
+        "STREAM.LEADER.STEPDOWN.KV_b",
+    ):
+        servers.call_api("a", endpoint)
     servers.isolate("c")
     servers.join("c")
     for replicas in (1, 3):
         servers.edit("b", replicas)
     # Delete the bucket while a read is waiting for its leader to be confirmed.
     servers.until(lambda: servers.leader("b") and len(servers.voters("b")) == 3)
-    for name, replica in servers.hosts("b").items():
+    for name, replica in servers.replicas("b").items():
         if name != servers.leader("b"):
             replica.group.receive = lambda _peer, _data: None
     servers.send(conn, "$JS.API.DIRECT.GET.KV_b", json.dumps({"seq": 1}).encode(), "d")

@@ -338,7 +338,8 @@ def test_disk_failure_stops_server_without_ack(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("way", "logged"), [("room", "Startup waits for a write"), ("sigterm", "disk: status full")]
+    ("way", "logged"),
+    [("free space", "Startup waits for a write"), ("sigterm", "disk: status full")],
 )
 def test_startup_on_full_disk_waits_for_space_or_sigterm(tmp_path, way, logged):
     store, full = tmp_path / "store", tmp_path / "full"
@@ -350,7 +351,7 @@ def test_startup_on_full_disk_waits_for_space_or_sigterm(tmp_path, way, logged):
         lines = iter(process.stderr)
         earlier_lines = list(takewhile(lambda line: logged not in line, lines))
         assert not any("Server is ready" in line for line in earlier_lines)
-        if way == "room":
+        if way == "free space":
             full.unlink()
             assert any("Server is ready" in line for line in lines)
         process.send_signal(signal.SIGTERM)

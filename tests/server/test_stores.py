@@ -24,9 +24,11 @@ def config(name="S", **more):
     return {"name": name, "subjects": [f"{name}.>"], "storage": "file"} | more
 
 
-def request_stream(server, name="S", verb="CREATE", **more):
+def request_stream(server, name="S", endpoint="CREATE", **more):
     with RawClient(server.port, CONNECT) as wire:
-        return wire.api(f"STREAM.{verb}.{name}", config(name, **more) if verb != "INFO" else None)
+        return wire.api(
+            f"STREAM.{endpoint}.{name}", config(name, **more) if endpoint != "INFO" else None
+        )
 
 
 def publish(server, subject, payload=b"x"):
@@ -81,7 +83,7 @@ def test_stream_engine_cannot_be_changed(tmp_path: Path):
     require("rocksdb")
     server = start("kvcore", tmp_path / "store")
     request_stream(server)
-    error = request_stream(server, verb="UPDATE", metadata=ROCKS)["error"]
+    error = request_stream(server, endpoint="UPDATE", metadata=ROCKS)["error"]
     assert error["err_code"] == 10052
     assert error["description"] == "stream configuration update can not change kvcore.engine"
     assert server.stop() == 0

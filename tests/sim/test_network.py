@@ -61,11 +61,11 @@ def test_a_port_in_use_is_refused(loop):
 
 def test_eof_follows_pending_data(loop):
     async def main():
-        async def farewell(_reader, writer):
+        async def write_and_close(_reader, writer):
             writer.write(b"last words")
             writer.close()
 
-        await asyncio.start_server(farewell, "localhost", 7000)
+        await asyncio.start_server(write_and_close, "localhost", 7000)
         reader, writer = await asyncio.open_connection("localhost", 7000)
         assert await reader.read() == b"last words"
         writer.close()
@@ -75,10 +75,10 @@ def test_eof_follows_pending_data(loop):
 
 def test_a_reset_fails_reading(loop):
     async def main():
-        async def slam(_reader, writer):
+        async def close_at_once(_reader, writer):
             writer.transport.abort()
 
-        await asyncio.start_server(slam, "localhost", 7000)
+        await asyncio.start_server(close_at_once, "localhost", 7000)
         reader, _ = await asyncio.open_connection("localhost", 7000)
         with pytest.raises(ConnectionResetError):
             await reader.read()

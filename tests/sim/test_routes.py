@@ -31,7 +31,7 @@ def test_routing_preserves_per_publisher_order(seed):
 
         async def main():
             clients = await on_each(simulation)
-            heard = await clients[0].subscribe("news.*")
+            subscription = await clients[0].subscribe("news.*")
             await clients[0].flush()
             await asyncio.sleep(SOON)
             for number in range(50):
@@ -41,8 +41,8 @@ def test_routing_preserves_per_publisher_order(seed):
                 await client.flush()
             await asyncio.sleep(SOON)
             found = {at: [] for at in range(3)}
-            while heard.pending_msgs:
-                message = await heard.next_msg()
+            while subscription.pending_msgs:
+                message = await subscription.next_msg()
                 found[int(message.subject[-1])].append(int(message.data))
             assert found == {at: list(range(50)) for at in range(3)}
 
@@ -81,22 +81,22 @@ def test_no_responders_without_subscriber_or_after_crash(seed):
     with Simulation(servers=3, seed=seed) as simulation:
 
         async def main():
-            asker, answerer, _ = await on_each(simulation, allow_reconnect=False)
+            requester, responder, _ = await on_each(simulation, allow_reconnect=False)
             with pytest.raises(NoRespondersError):
-                await asker.request("help", b"", timeout=5)
+                await requester.request("help", b"", timeout=5)
 
             async def answer(message):
                 await message.respond(b"!")
 
-            await answerer.subscribe("help", cb=answer)
-            await answerer.flush()
+            await responder.subscribe("help", cb=answer)
+            await responder.flush()
             await asyncio.sleep(SOON)
-            assert (await asker.request("help", b"", timeout=1)).data == b"!"
+            assert (await requester.request("help", b"", timeout=1)).data == b"!"
             simulation.crash("n2")
             await asyncio.sleep(SOON)
             before = simulation.now
             with pytest.raises(NoRespondersError):
-                await asker.request("help", b"", timeout=5)
+                await requester.request("help", b"", timeout=5)
             assert simulation.now - before < 10_000_000
 
         simulation.run(main())
@@ -106,20 +106,20 @@ def test_request_times_out_during_partition():
     with Simulation(servers=2, seed=1) as simulation:
 
         async def main():
-            asker, answerer = await on_each(simulation)
+            requester, responder = await on_each(simulation)
 
             async def answer(message):
                 await message.respond(b"!")
 
-            await answerer.subscribe("help", cb=answer)
-            await answerer.flush()
+            await responder.subscribe("help", cb=answer)
+            await responder.flush()
             await asyncio.sleep(SOON)
             simulation.partition(["n1"], ["n2"])
             with pytest.raises(NatsTimeoutError):
-                await asker.request("help", b"", timeout=1)
+                await requester.request("help", b"", timeout=1)
             simulation.heal()
             await asyncio.sleep(1)
-            assert (await asker.request("help", b"", timeout=1)).data == b"!"
+            assert (await requester.request("help", b"", timeout=1)).data == b"!"
 
         simulation.run(main())
 
@@ -136,14 +136,14 @@ def test_client_fails_over_to_discovered_server(seed):
             )
             assert {url.netloc for url in client.discovered_servers} == {"n2:4223", "n3:4224"}
             other = await simulation.connect(servers=servers(simulation, "n3"))
-            heard = await client.subscribe("news")
+            subscription = await client.subscribe("news")
             await client.flush()
             simulation.crash("n1")
             await asyncio.sleep(2)
             assert client.is_connected
             assert client.connected_url.netloc in ("n2:4223", "n3:4224")
             await other.publish("news", b"still here")
-            assert (await heard.next_msg(timeout=1)).data == b"still here"
+            assert (await subscription.next_msg(timeout=1)).data == b"still here"
 
         simulation.run(main())
 

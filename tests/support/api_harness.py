@@ -82,14 +82,14 @@ class ApiHarness:
                     out += self.handle_outcomes(stream, [self.commit(stream, command)])
         return out
 
-    def ask(self, verb: str, body: object = b"") -> dict:
-        """Send a request to `$JS.API.<verb>` and return its only reply, parsed."""
-        (answer,) = self.send(f"$JS.API.{verb}", body)
+    def ask(self, endpoint: str, body: object = b"") -> dict:
+        """Send a request to `$JS.API.<endpoint>` and return its only reply, parsed."""
+        (answer,) = self.send(f"$JS.API.{endpoint}", body)
         return json.loads(answer.payload)
 
-    def refused(self, verb: str, body: object = b"") -> tuple[int, int, str]:
+    def refused(self, endpoint: str, body: object = b"") -> tuple[int, int, str]:
         """Send a request that must fail, and return the code, err_code and description."""
-        error = self.ask(verb, body)["error"]
+        error = self.ask(endpoint, body)["error"]
         return error["code"], error["err_code"], error["description"]
 
     def apply_meta(self, command) -> list[Reply]:

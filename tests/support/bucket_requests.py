@@ -22,14 +22,16 @@ def bucket(replicas: int) -> dict[str, object]:
     }  # fmt: skip
 
 
-def request_until_ok(servers: ConfiguredCluster, name: str, verb: str, body: object = None) -> dict:
+def request_until_ok(
+    servers: ConfiguredCluster, name: str, endpoint: str, body: object = None
+) -> dict:
     """Retry an API request until it succeeds, and return the reply."""
 
     def try_request() -> dict | None:
-        answer = servers.ask(name, verb, body, within=2.0)
+        answer = servers.ask(name, endpoint, body, within=2.0)
         return answer if answer and "type" in answer and "error" not in answer else None
 
-    return eventually(try_request, what=verb)
+    return eventually(try_request, what=endpoint)
 
 
 def wait_for_replicas(servers: ConfiguredCluster, name: str, others: int) -> None:

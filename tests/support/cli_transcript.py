@@ -86,7 +86,7 @@ class Difference:
 
     def __post_init__(self) -> None:
         assert len(re.compile(self.field).groupindex) == 1, f"one named group: {self.field}"
-        assert self.reason.strip(), "a reason is wanted"
+        assert self.reason.strip(), "a difference needs a reason"
 
 
 @dataclass

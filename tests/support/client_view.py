@@ -121,8 +121,8 @@ class Client:
     python: PythonClient
     bucket: str = "b"
 
-    def ask(self, verb: str, body: object = None, good: str = "ok", within: float = 5.0) -> str:
-        return outcome(self.cluster.ask(self.at, verb, body, within=within), good)
+    def ask(self, endpoint: str, body: object = None, good: str = "ok", within: float = 5.0) -> str:
+        return outcome(self.cluster.ask(self.at, endpoint, body, within=within), good)
 
     def put(self, within: float = 5.0) -> str:
         subject = f"$KV.{self.bucket}.raw"
@@ -166,8 +166,8 @@ class Client:
         return run_cli(self.cluster, self.at, *words, good=good)
 
 
-def _stream_request(verb: str, body: object) -> Callable[[Client], str]:
-    return lambda client: client.ask(f"STREAM.{verb}.KV_{client.bucket}", body)
+def _stream_request(endpoint: str, body: object) -> Callable[[Client], str]:
+    return lambda client: client.ask(f"STREAM.{endpoint}.KV_{client.bucket}", body)
 
 
 # request name -> (table column, probe)

@@ -145,8 +145,8 @@ class Generator:
     def cut(self, data: bytes) -> list[bytes]:
         """Split the data into at most four non-empty chunks."""
         places = sorted(self.random.randint(0, len(data)) for _ in range(self.random.randint(0, 3)))
-        pieces = [data[a:b] for a, b in zip([0, *places], [*places, len(data)], strict=True)]
-        return [piece for piece in pieces if piece]
+        chunks = [data[a:b] for a, b in zip([0, *places], [*places, len(data)], strict=True)]
+        return [chunk for chunk in chunks if chunk]
 
     def _pick(self, values: tuple[bytes, ...]) -> bytes:
         return self.random.choice(values)

@@ -42,8 +42,8 @@ def kill_and_check(
                 if number == 0:
                     answer = wire.api(f"STREAM.CREATE.{CONFIG['name']}", CONFIG)
                     assert "error" not in answer, answer
-                flying = load.run(wire, ACKS + random.randrange(400), partial(end, server))
-            assert flying > 0, "no writes were in flight"
+                in_flight = load.run(wire, ACKS + random.randrange(400), partial(end, server))
+            assert in_flight > 0, "no writes were in flight"
             server.kill()
             server = start(kind, store, *flags)
             with RawClient(server.port, CONNECT) as wire:

@@ -96,10 +96,10 @@ class RawClient:
         sid = b"%d" % (10_000 + self._requests)
         inbox = f"_INBOX.wire.{self._requests}.{token_hex(7)}"
         to = b"%s %s" % (subject.encode(), inbox.encode())
-        verb = b"PUB %s %d\r\n" % (to, len(data))
+        control_line = b"PUB %s %d\r\n" % (to, len(data))
         if header:
-            verb = b"HPUB %s %d %d\r\n" % (to, len(header), len(header) + len(data))
-        self.send(b"SUB %s %s\r\n" % (inbox.encode(), sid) + verb + header + data + b"\r\n")
+            control_line = b"HPUB %s %d %d\r\n" % (to, len(header), len(header) + len(data))
+        self.send(b"SUB %s %s\r\n" % (inbox.encode(), sid) + control_line + header + data + b"\r\n")
         while True:
             frame = self.frame(deadline - time.monotonic())
             if frame is None:

@@ -142,7 +142,7 @@ class ConfiguredCluster:
     def ask(
         self,
         name: str,
-        verb: str,
+        endpoint: str,
         body: object = None,
         *,
         user: str = "app",
@@ -154,7 +154,9 @@ class ConfiguredCluster:
         options |= {"user": user, "pass": user, "protocol": 1}
         with RawClient(self.ports[name], json.dumps(options)) as client:
             try:
-                reply = client.request(prefix + verb, b"" if body is None else body, within=within)
+                reply = client.request(
+                    prefix + endpoint, b"" if body is None else body, within=within
+                )
             except (TimeoutError, ConnectionError):
                 return None
         if reply.payload:

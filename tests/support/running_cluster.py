@@ -47,7 +47,7 @@ class ClusterUpProcess:
             for line in lines:
                 self.text += line
 
-    def says(self, pattern: str) -> re.Match[str]:
+    def wait_for_output(self, pattern: str) -> re.Match[str]:
         return eventually(lambda: re.search(pattern, self.text), what=pattern)
 
     def end(self) -> None:

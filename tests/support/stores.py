@@ -255,10 +255,10 @@ class RocksPowerCuts:
         self._lengths = lengths
 
 
-def check_power_cuts(disk, rng, plant=lambda fs: fs, restarts=4, batches=120):
-    """Run `check_store` on the file engine. `plant` may wrap its file system to inject a bug."""
+def check_power_cuts(disk, rng, wrap_fs=lambda fs: fs, restarts=4, batches=120):
+    """Run `check_store` on the file engine. `wrap_fs` may wrap its file system to inject a bug."""
     return check_store(
-        lambda: AppendFile(plant(disk), TINY_FLOOR_BYTES), disk, rng, restarts, batches
+        lambda: AppendFile(wrap_fs(disk), TINY_FLOOR_BYTES), disk, rng, restarts, batches
     )
 
 

@@ -15,10 +15,10 @@ async def main():
     watcher = await kv.watchall()
 
     async def write(number, bucket):
-        for turn in range(15):
-            await bucket.put(f"key.{turn % 4}", f"{number}.{turn}".encode())
-            if turn % 5 == 4:
-                await bucket.delete(f"key.{turn % 4}")
+        for index in range(15):
+            await bucket.put(f"key.{index % 4}", f"{number}.{index}".encode())
+            if index % 5 == 4:
+                await bucket.delete(f"key.{index % 4}")
 
     await asyncio.gather(*[write(*each) for each in enumerate(buckets)])
     disconnect(others[0])

@@ -349,6 +349,6 @@ def read_after_expiry(wire: RawClient, model: Model, *, all_expired: bool) -> li
             return None
         return None if model.overdue(found, time.monotonic()) else (found,)
 
-    found = eventually(poll, what="what has expired leaves the stream")
+    found = eventually(poll, what="expired messages are removed")
     assert found is not None
     return found[0]

@@ -56,12 +56,12 @@ class Restarting:
             try:
                 self.work()
             except:  # noqa: E722
-                self.turns = 0
+                self.iterations = 0
 
     def work(self):
-        self.turns = 0
+        self.iterations = 0
         while True:
-            self.turns += 1
+            self.iterations += 1
 
 
 def sleeps_and_asks():
@@ -88,12 +88,12 @@ async def spins():
         await asyncio.sleep(0)
 
 
-async def sleeps_for_ever():
+async def sleeps_forever():
     while True:
         await asyncio.sleep(1)
 
 
-async def waits_for_nobody():
+async def waits_forever():
     await asyncio.get_running_loop().create_future()
 
 

@@ -37,12 +37,12 @@ VALID = {
     "a rejected write": """
         A 1-2 put k a → no
         B 3-4 get k → nothing""",
-    "revisions that nobody recorded": """
+    "revisions that weren't recorded": """
         A 1-6 put k a → 0
         B 2-5 put k b → 0
         C 3-4 get k → 0 a
         C 7-8 get k → 0 b""",
-    "an update whose own revision nobody recorded": """
+    "an update whose own revision wasn't recorded": """
         A 1- put k a → ?
         B 2-3 update k b if 5 → 0""",
     "a gap between revisions": """

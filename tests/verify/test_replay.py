@@ -55,5 +55,7 @@ def test_shrinking_removes_faults_and_still_fails():
 
 
 def test_custom_config_has_no_shell_command():
-    outcome = fault_run(1, replace(OPERATIONAL_CONFIG, schedule=[], operations=0, has_leases=False))
+    outcome = fault_run(
+        1, replace(OPERATIONAL_CONFIG, schedule=[], operations=0, has_ttl_workload=False)
+    )
     assert outcome.command == ""

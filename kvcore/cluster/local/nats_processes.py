@@ -60,7 +60,7 @@ class NatsProcessCluster(LocalCluster):
     def _start(self) -> None:
         super()._start()
         if len(self.members) > 1:
-            self._fleet.wait(partial(can_place_replicas, self.urls[0]))
+            self._group.wait(partial(can_place_replicas, self.urls[0]))
 
     def explain_unsupported(self, method: str) -> str:
         if method in _DOCKER_ONLY:

@@ -213,14 +213,14 @@ def _normalize_markers(config: StreamConfig) -> StreamConfig:
     if not ttl:
         return config
     if ttl < limits.MIN_MARKER_TTL_NS:
-        raise _config_error(f"subject delete marker TTL must be at least {_MARKER_MIN}")
+        raise _config_error(f"subject delete marker TTL must be at least {_MIN_MARKER_TTL_TEXT}")
     config = replace(config, allow_msg_ttl=True)
     if config.allow_rollup_hdrs:
         return config
     return replace(config, allow_rollup_hdrs=True, deny_purge=False)
 
 
-_MARKER_MIN = f"{limits.MIN_MARKER_TTL_NS // SECOND_NS} second"
+_MIN_MARKER_TTL_TEXT = f"{limits.MIN_MARKER_TTL_NS // SECOND_NS} second"
 
 
 def _check_subjects(config: StreamConfig) -> None:

@@ -31,8 +31,8 @@ from kvcore.viz.spacetime import TimelineCall, call_diagram
 
 DeferredDiagram: TypeAlias = Callable[[], Picture]
 
-_REQUESTS_COUNT = 9  # more labels would overlap
-_ENTRIES_COUNT = 42
+_MAX_REQUESTS = 9  # more labels would overlap
+_MAX_ENTRIES = 42
 _KEY_CHARACTERS = 10
 
 
@@ -44,7 +44,7 @@ def defer_interleaving(
     Retries at the end may be left out. With `label_keys`, each request is labeled with its key
     instead of its value.
     """
-    shown = exchanges[:_REQUESTS_COUNT]
+    shown = exchanges[:_MAX_REQUESTS]
     if not shown or set(map(describe, exchanges)) != set(map(describe, shown)):
         return None
     start = min(exchange.sent for exchange in shown)
@@ -100,7 +100,7 @@ def defer_strip(entries: Iterable[StripEntry], title: str) -> DeferredDiagram:
     shown = list(entries)
     if len({entry.key for entry in shown}) == 1:
         shown = [_ValueEntry(*astuple(entry)) for entry in shown]
-    return partial(log_strip, shown, title=title, boxes=_ENTRIES_COUNT)
+    return partial(log_strip, shown, title=title, boxes=_MAX_ENTRIES)
 
 
 def build_strip_entry(

@@ -30,7 +30,7 @@ from kvcore.lab.checks.feedback import clip, short_repr
 from kvcore.limits import SECOND_NS
 
 VIRTUAL_SECONDS = 600.0
-RECENT_COUNT = 8
+MAX_RECENT = 8
 MESSAGE_CHARACTERS = 96
 
 T = TypeVar("T")
@@ -61,7 +61,7 @@ def format_recent_messages(cluster: BaseCluster) -> tuple[str, ...]:
         return ()
     records = cluster.simulation.records
     clients = records.without_messages()
-    recent = [record for record in clients if record.kind in ("receive", "send")][-RECENT_COUNT:]
+    recent = [record for record in clients if record.kind in ("receive", "send")][-MAX_RECENT:]
     lines = []
     for record in recent:
         elapsed = (record.time - records.first) / SECOND_NS

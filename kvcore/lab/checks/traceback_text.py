@@ -20,8 +20,8 @@ from msgspec import Struct
 
 from kvcore.sim.runtime.coroutine_stack import is_library_file
 
-LINES_COUNT = 6
-NAMES_COUNT = 6
+MAX_LINES = 6
+MAX_NAMES = 6
 VALUE_CHARACTERS = 40
 FIELDS_CHARACTERS = 80
 WITH_FIELDS = ("kvcourse.", "kvcore.", "nats.js.kv")  # modules whose dataclasses show their fields
@@ -107,13 +107,13 @@ def format_innermost(stack: list[FrameLocation]) -> str:
 def format_stack(stack: list[FrameLocation]) -> tuple[str, ...]:
     """Format the innermost frames, each followed by its local variables."""
     lines: list[str] = []
-    for frame, number in stack[-LINES_COUNT:]:
+    for frame, number in stack[-MAX_LINES:]:
         lines.append(_format_line(frame, number))
         names = [(name, value) for name, value in frame.f_locals.items() if name[0] != "_"]
         variables = ", ".join(
-            f"{name} = {_format_value(value)}" for name, value in names[:NAMES_COUNT]
+            f"{name} = {_format_value(value)}" for name, value in names[:MAX_NAMES]
         )
-        more = ", …" if len(names) > NAMES_COUNT else ""
+        more = ", …" if len(names) > MAX_NAMES else ""
         lines += [f"    {variables}{more}"] if variables else []
     return tuple(lines)
 

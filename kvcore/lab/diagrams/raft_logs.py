@@ -263,7 +263,7 @@ def overview(cluster: BaseCluster, bucket: str, *, title: str = "") -> Picture:
         return cluster_overview(rows, client_at=client_at, blocked=blocked, title=title)
     rows = []
     for server in cluster.servers:
-        fault = "" if server.status in ("up", "elsewhere") else server.status
+        fault = "" if server.status in ("up", "external") else server.status
         is_down = fault not in ("", "paused")
         rows.append(ServerLog(server.name, role="unknown", down=is_down, status=fault))
     return cluster_overview(rows, client_at=client_at, title=title)

@@ -33,7 +33,7 @@ _JSON, _MSGPACK = 1, 2
 _HEAD = struct.Struct(">IB")
 _LENGTH_BYTES = 4
 _WHITESPACE = re.compile(r"[ \t\r\n]")
-_COUNT_MAX = 2 * limits.MAX_SEQUENCE  # a stream may start at MAX_SEQUENCE and grow from there
+_MAX_COUNTER = 2 * limits.MAX_SEQUENCE  # a stream may start at MAX_SEQUENCE and grow from there
 
 
 class FrameError(ValueError):
@@ -342,7 +342,7 @@ def _validate_slice(chunk: OriginBatch) -> None:
     _validate_counts(chunk.after, chunk.ahead, chunk.last_seq, chunk.lag)
     previous_seq = 0
     for message in chunk.messages:
-        if not previous_seq < message.seq <= _COUNT_MAX or message.time < 0:
+        if not previous_seq < message.seq <= _MAX_COUNTER or message.time < 0:
             raise FrameError("copied message has an invalid sequence or time")
         if (
             not 0
@@ -354,5 +354,5 @@ def _validate_slice(chunk: OriginBatch) -> None:
 
 
 def _validate_counts(*counts: int) -> None:
-    if not all(0 <= count <= _COUNT_MAX for count in counts):
+    if not all(0 <= count <= _MAX_COUNTER for count in counts):
         raise FrameError("sequence or count is out of range")

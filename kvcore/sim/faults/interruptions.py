@@ -15,7 +15,7 @@ from kvcore.sim.hosts.host import HostState
 from kvcore.sim.simulation import Simulation
 
 _POLL_SECONDS = 0.001  # about the time that one chunk takes
-_POLL_COUNT = 500
+_MAX_POLLS = 500
 _WAIT_SECONDS = 3600.0  # longer than any run
 _PAUSE_SECONDS = (0.1, 2.5)
 _MAX_CHUNKS = 3
@@ -45,7 +45,7 @@ class SnapshotInterrupter:
         while len(self.injected) < count:
             await wait_for_trigger(self._simulation, "on snapshot", 1, _WAIT_SECONDS)
             offset = self._rng.randint(1, _MAX_CHUNKS) * limits.MAX_INSTALL_CHUNK_BYTES
-            for _ in range(_POLL_COUNT):
+            for _ in range(_MAX_POLLS):
                 async with self.lock:
                     if transfers := self._list_transfers(offset):
                         await self._interrupt(*self._rng.choice(transfers))

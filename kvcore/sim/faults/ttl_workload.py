@@ -34,7 +34,7 @@ class LeaseRead(FrozenStruct):
     exists: bool
 
 
-class Leases:
+class TtlWorkload:
     """The client of the TTL workload. `reads` holds the results of its completed reads."""
 
     def __init__(

@@ -46,7 +46,7 @@ SHORT_RUN = FaultRunConfig(
     count=3,
     duration_range=(0.3, 1.0),
     between=(0.2, 0.5),
-    calm=0.2,
+    fault_free_seconds=0.2,
     operations=0,
     check_invariants=False,
 )
