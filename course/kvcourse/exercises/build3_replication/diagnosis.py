@@ -4,8 +4,8 @@ from collections.abc import Collection, Iterable, Iterator
 from traceback import walk_tb
 
 from kvcore.custom_code import CustomCodeError
+from kvcore.lab.authoring import Rejected
 from kvcore.lab.checks.check_diagrams import defer_states
-from kvcore.lab.checks.feedback import Rejected
 from kvcore.raft.custom import AppendEntries, AppendReply, CustomRaft, Entry, RequestVote
 from kvcore.raft.messages import Message
 from kvcore.verify import invariants

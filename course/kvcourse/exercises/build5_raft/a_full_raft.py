@@ -3,9 +3,7 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed
+from kvcore.lab.authoring import Rejected, Verdict, exercise, passed, solution
 from kvcore.raft.custom import (
     AppendEntries,
     AppendReply,

@@ -4,9 +4,7 @@ import math
 from collections.abc import Iterable
 from typing import Any
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
+from kvcore.lab.authoring import Rejected, Verdict, exercise, passed, short_repr, solution
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.lesson04_elections.election_trials import elections, start_group
 

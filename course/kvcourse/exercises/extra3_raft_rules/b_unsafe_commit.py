@@ -7,12 +7,18 @@ acknowledged writes with the final log.
 from collections.abc import Iterable
 from typing import Any
 
-from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution
+from kvcore.lab.authoring import (
+    Question,
+    Rejected,
+    Verdict,
+    exercise,
+    from_numpy,
+    grade_quiz,
+    passed,
+    short_repr,
+    solution,
+)
 from kvcore.lab.checks.check_diagrams import DeferredDiagram
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
-from kvcore.lab.checks.quiz import Question, grade_quiz
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log
 from kvcourse.exercises.extra3_raft_rules.commit_trial import Rule, try_rule

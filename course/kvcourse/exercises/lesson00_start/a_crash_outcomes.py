@@ -1,7 +1,6 @@
 """Exercise 00a: classify state as kept, lost or unknown after a server crash."""
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.quiz import Question, questionnaire
+from kvcore.lab.authoring import Question, questionnaire, solution
 
 _OUTCOMES = ("kept", "lost", "unknown")
 

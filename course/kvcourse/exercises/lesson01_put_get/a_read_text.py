@@ -14,12 +14,18 @@ from nats.js.errors import KeyNotFoundError, NoKeysError
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution
+from kvcore.lab.authoring import (
+    NeverReturned,
+    Rejected,
+    Verdict,
+    call_answer,
+    exercise,
+    in_simulation,
+    passed,
+    short_repr,
+    solution,
+)
 from kvcore.lab.checks.check_diagrams import defer_writes
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
-from kvcore.lab.checks.sandbox import NeverReturned
-from kvcore.lab.checks.simulated_check import call_answer, in_simulation
 from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
 from kvcore.sim.errors import SimulationStalled
 

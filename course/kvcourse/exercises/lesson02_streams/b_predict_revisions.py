@@ -3,11 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks import quiz
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Verdict
-from kvcore.lab.checks.simulated_check import in_simulation
+from kvcore.lab.authoring import Question, Verdict, exercise, grade_quiz, in_simulation, solution
 
 _LINES = (
     "2 put size=10",
@@ -73,10 +69,10 @@ def check(learner: object, _seeds: Iterable[int]) -> Verdict:
     actual = in_simulation(_run_script, seed=1)
     required = "the revision that the script produces on a new server"
     questions = {
-        line: quiz.Question(expected, wrong=wrong, required=required)
+        line: Question(expected, wrong=wrong, required=required)
         for line, expected, wrong in zip(_LINES, actual, _LIKELY_MISTAKES, strict=True)
     }
-    return quiz.grade_quiz(learner, questions, "revisions", "kvcore ran the script and agrees.")
+    return grade_quiz(learner, questions, "revisions", "kvcore ran the script and agrees.")
 
 
 # Solutions, which `reveal` prints.

@@ -6,12 +6,18 @@ The check demonstrates a wrong count by crashing that many servers in a Raft gro
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution
+from kvcore.lab.authoring import (
+    Question,
+    Rejected,
+    Verdict,
+    exercise,
+    from_numpy,
+    grade_quiz,
+    passed,
+    short_repr,
+    solution,
+)
 from kvcore.lab.checks.check_diagrams import defer_logs
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
-from kvcore.lab.checks.quiz import Question, grade_quiz
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.lesson04_elections.election_trials import start_group
 

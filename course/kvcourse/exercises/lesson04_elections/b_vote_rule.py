@@ -20,12 +20,9 @@ from nats.errors import Error as NatsError
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.checks.answers import solution
+from kvcore.lab.authoring import Rejected, Verdict, exercise, in_simulation, passed, solution
 from kvcore.lab.checks.check_diagrams import defer_logs, defer_violation
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcore.lab.checks.searches import Searches, search
-from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.lab.diagrams.servers import group_servers
 from kvcore.raft.messages import RequestVote
 from kvcore.raft.rules import PAPER, Rules, Voter

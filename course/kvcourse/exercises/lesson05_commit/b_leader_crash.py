@@ -15,11 +15,16 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.checks import quiz
-from kvcore.lab.checks.answers import solution
+from kvcore.lab.authoring import (
+    Question,
+    Rejected,
+    Verdict,
+    grade_quiz,
+    in_simulation,
+    passed,
+    solution,
+)
 from kvcore.lab.checks.exercise import Exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed
-from kvcore.lab.checks.simulated_check import in_simulation
 from kvcore.sim.hosts.views import ReplicaView
 from kvcore.sim.network.request_gate import RequestGate
 from kvcore.structs import FrozenStruct
@@ -212,7 +217,7 @@ def _check(learner: object, seeds: Iterable[int]) -> Verdict:
             if key not in runs or key == rerun_key
         }
         questions = {
-            key: quiz.Question(
+            key: Question(
                 runs[key][0],
                 wrong,
                 CHOICES,
@@ -221,7 +226,7 @@ def _check(learner: object, seeds: Iterable[int]) -> Verdict:
             for key, (_, wrong) in CRASH_POINTS.items()
         }
         try:
-            quiz.grade_quiz(learner, questions, "after_the_crash", "")
+            grade_quiz(learner, questions, "after_the_crash", "")
         except Rejected as rejection:
             key = rejection.observed.partition(":")[0]
             rejection.trace = runs[key][1] if key in runs else ()

@@ -7,10 +7,14 @@ from functools import cache
 from msgspec.structs import replace
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.feedback import Verdict
-from kvcore.lab.checks.quiz import Question, grade_quiz, questionnaire
-from kvcore.lab.checks.simulated_check import in_simulation
+from kvcore.lab.authoring import (
+    Question,
+    Verdict,
+    grade_quiz,
+    in_simulation,
+    questionnaire,
+    solution,
+)
 from kvcourse.exercises.lesson06_partitions.scenarios import (
     ACKED,
     BUCKET,

@@ -1,7 +1,6 @@
 """07a: name the strongest consistency model that each of six histories satisfies."""
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.quiz import Question, questionnaire
+from kvcore.lab.authoring import Question, questionnaire, solution
 from kvcourse.exercises.lesson07_reads.histories import (
     BOTH,
     LINEARIZABLE,

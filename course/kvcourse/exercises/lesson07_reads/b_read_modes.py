@@ -1,7 +1,6 @@
 """07b: choose the cheapest sufficient read mode for four use cases."""
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.quiz import Question, questionnaire
+from kvcore.lab.authoring import Question, questionnaire, solution
 
 ANY = "any replica"
 MIN_REVISION = "any replica, minimum revision"

@@ -4,9 +4,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.feedback import Rejected, Verdict
-from kvcore.lab.checks.quiz import Question, questionnaire
+from kvcore.lab.authoring import Question, Rejected, Verdict, questionnaire, solution
 from kvcourse.exercises.lesson11_storage.fault_cases import CASES, run_case
 
 NONE, SOME = "none", "some"

@@ -11,10 +11,8 @@ A server finishes `persist` before it handles its next message.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, NoReturn, TypeAlias
 
-from kvcore.lab.checks.answers import solution
+from kvcore.lab.authoring import Rejected, Verdict, exercise, passed, solution
 from kvcore.lab.checks.check_diagrams import defer_violation
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed
 from kvcore.lab.checks.searches import Searches, search
 from kvcore.raft.core import Raft
 from kvcore.raft.entry import Entry, EntryKind, HardState

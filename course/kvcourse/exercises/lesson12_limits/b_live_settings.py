@@ -3,8 +3,7 @@
 `tests/lessons/test_limits.py` makes the same changes on kvcore and on nats-server.
 """
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.quiz import Question, questionnaire
+from kvcore.lab.authoring import Question, questionnaire, solution
 
 NOTHING = "removes nothing"
 OLD = "removes old values"

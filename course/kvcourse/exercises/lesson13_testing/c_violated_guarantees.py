@@ -4,9 +4,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.feedback import Verdict
-from kvcore.lab.checks.quiz import Question, grade_quiz, questionnaire
+from kvcore.lab.authoring import Question, Verdict, grade_quiz, questionnaire, solution
 from kvcourse.exercises.lesson13_testing.builds import assign_changes, find_build
 
 CONDITION = "compare-and-set checks the revision"

@@ -12,10 +12,15 @@ from typing import Any, NoReturn, TypeAlias
 import nats.errors
 from nats.js.errors import KeyWrongLastSequenceError
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.cases import mark_case
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
+from kvcore.lab.authoring import (
+    Rejected,
+    Verdict,
+    exercise,
+    mark_case,
+    passed,
+    short_repr,
+    solution,
+)
 from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
 from kvcore.testing import Scenario, ScenarioFailure, find_failure
 from kvcore.testing.run import ScenarioTest, run_scenario

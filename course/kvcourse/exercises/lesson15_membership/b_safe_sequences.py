@@ -1,7 +1,6 @@
 """15b: classify five maintenance sequences. `tests/lessons/test_membership.py` runs each one."""
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.quiz import Question, questionnaire
+from kvcore.lab.authoring import Question, questionnaire, solution
 
 CHOICES = ("available", "waits", "needs recovery")
 

@@ -18,7 +18,7 @@ from nats.errors import Error
 from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
-from kvcore.lab.checks.simulated_check import call_answer, in_simulation
+from kvcore.lab.authoring import call_answer, in_simulation
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.fleetview import at_most

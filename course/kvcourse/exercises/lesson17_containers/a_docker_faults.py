@@ -1,7 +1,6 @@
 """17a: name the fault that each Docker command causes."""
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.quiz import Question, questionnaire
+from kvcore.lab.authoring import Question, questionnaire, solution
 
 CHOICES = ("crash", "pause", "partition", "lost disk", "power cut")
 _KILL_MISTAKES: dict[object, str] = {

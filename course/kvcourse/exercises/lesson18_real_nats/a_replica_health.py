@@ -11,10 +11,15 @@ from typing import Any
 
 from nats.js.api import StreamInfo
 
-from kvcore.custom_code import from_numpy
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.exercise import exercise
-from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
+from kvcore.lab.authoring import (
+    Rejected,
+    Verdict,
+    exercise,
+    from_numpy,
+    passed,
+    short_repr,
+    solution,
+)
 
 
 @exercise(

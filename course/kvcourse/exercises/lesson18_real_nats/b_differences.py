@@ -1,7 +1,6 @@
 """Exercise 18b: name the cause of each difference between kvcore and nats-server."""
 
-from kvcore.lab.checks.answers import solution
-from kvcore.lab.checks.quiz import Question, questionnaire
+from kvcore.lab.authoring import Question, questionnaire, solution
 
 TIMERS, SYNC, READ, RANDOMNESS, NONE = "timers", "sync", "read path", "randomness", "no difference"
 _CAUSES = (TIMERS, SYNC, READ, RANDOMNESS, NONE)
