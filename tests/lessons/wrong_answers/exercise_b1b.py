@@ -1,38 +1,28 @@
 """Wrong answers to exercise b1b."""
 
+from functools import partial
+
 from kvcore.jetstream.stream.custom import WrongRevision
 from kvcourse.exercises.build1_store.b_compare_and_set import StoreLatestEntries, StoreLogAndAnIndex
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import edit_solution, wrong_answer
 
+edit = partial(edit_solution, "b1b")
+IS_DELETED = "self.get(key) == (revision, None)"
+ERROR = "WrongRevision(revision)"
 
-class _Base(StoreLatestEntries):
-    """A store whose condition is defined by `rejects`."""
+StoreIgnoresExpected = edit("ignores_expected", "expected != revision", "False")
+StoreComparesBucketRevision = edit("compares_bucket_revision", "!= revision", "!= self.count")
+StoreRejectsOnlyOlder = edit("accepts_larger_revision", "!= revision", "< revision")
+StoreDeleteResetsRevision = edit(
+    "delete_resets_revision", "!= revision", f"!= (0 if {IS_DELETED} else revision)"
+)
+StoreIgnoresExpectedZero = edit("treats_zero_as_none", "expected is not None", "expected")
+StoreRejectsUnconditionalPut = edit("treats_none_as_condition", "expected is not None", "True")
 
-    def rejects(self, key, expected):
-        return False
-
-    def put(self, key, value, expected):
-        last = self.last.get(key, (0, None))[0]
-        if self.rejects(key, expected):
-            raise WrongRevision(last)
-        return super().put(key, value, None)
-
-
-@wrong_answer(hint="ignores_expected")
-class StoreIgnoresExpected(_Base):
-    pass
-
-
-@wrong_answer(hint="compares_bucket_revision")
-class StoreComparesBucketRevision(_Base):
-    def rejects(self, key, expected):
-        return expected not in (None, self.count)
-
-
-@wrong_answer(hint="treats_zero_as_none")
-class StoreIgnoresExpectedZero(_Base):
-    def rejects(self, key, expected):
-        return bool(expected) and expected != self.last.get(key, (0, None))[0]
+StoreRaisesWrongException = edit("wrong_exception_type", ERROR, 'ValueError("wrong revision")')
+StoreReportsExpectedAsLastRevision = edit(
+    "wrong_revision_in_error", ERROR, "WrongRevision(expected)"
+)
 
 
 @wrong_answer(hint="stores_before_checking")
@@ -43,15 +33,6 @@ class StoreWritesBeforeCheck(StoreLatestEntries):
         if expected not in (None, last):
             raise WrongRevision(last)
         return revision
-
-
-@wrong_answer(hint="wrong_exception_type")
-class StoreRaisesWrongException(StoreLatestEntries):
-    def put(self, key, value, expected):
-        try:
-            return super().put(key, value, expected)
-        except WrongRevision as error:
-            raise ValueError("wrong revision") from error
 
 
 @wrong_answer(hint="returns_exception")
@@ -74,38 +55,13 @@ class StoreIncrementsBeforeCheck(StoreLatestEntries):
         return self.count
 
 
-@wrong_answer(hint="wrong_revision_in_error")
-class StoreReportsExpectedAsLastRevision(StoreLatestEntries):
-    def put(self, key, value, expected):
-        try:
-            return super().put(key, value, expected)
-        except WrongRevision as error:
-            raise WrongRevision(expected) from error
-
-
-@wrong_answer(hint="treats_none_as_condition")
-class StoreRejectsUnconditionalPut(_Base):
-    def rejects(self, key, expected):
-        return expected != self.last.get(key, (0, None))[0]
-
-
 @wrong_answer(hint="compares_by_identity")
-class StoreComparesWithIs(_Base):
-    def rejects(self, key, expected):
-        return expected is not None and expected is not self.last.get(key, (0, None))[0]
-
-
-@wrong_answer(hint="accepts_larger_revision")
-class StoreRejectsOnlyOlder(_Base):
-    def rejects(self, key, expected):
-        return expected is not None and expected < self.last.get(key, (0, None))[0]
-
-
-@wrong_answer(hint="delete_resets_revision")
-class StoreDeleteResetsRevision(_Base):
-    def rejects(self, key, expected):
-        revision, value = self.last.get(key, (0, None))
-        return expected not in (None, revision if value is not None else 0)
+class StoreComparesWithIs(StoreLatestEntries):
+    def put(self, key, value, expected):
+        last = self.last.get(key, (0, None))[0]
+        if expected is not None and expected is not last:
+            raise WrongRevision(last)
+        return super().put(key, value, None)
 
 
 @wrong_answer(hint="breaks_plain_put")
