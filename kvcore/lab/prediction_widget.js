@@ -28,7 +28,8 @@ function render({ model, el }) {
 
   function update() {
     const choice = model.get("choice");
-    const state = !choice ? "open" : choice === model.get("saved") ? "saved" : "unconfirmed";
+    let state = "open";
+    if (choice) state = choice === model.get("saved") ? "saved" : "unconfirmed";
     for (const button of form.querySelectorAll("input")) button.checked = button.value === choice;
     status.dataset.state = state;
     status.textContent = {

@@ -29,7 +29,9 @@ function connect(a, b) {
 // Return the scene's size, a ring of servers with two on top, and the slots for clients around it.
 function layOut(count) {
   const width = Math.max(496, 72 * count);
-  const depth = count < 3 ? 0 : count < 5 ? 124 : 46 * count;
+  let depth = 0;
+  if (count >= 5) depth = 46 * count;
+  else if (count >= 3) depth = 124;
   const bottom = SERVERS_TOP + depth + (count > 2 && count % 2 === 0 ? 90 : 0); // an even ring has no free corners
   const height = bottom + SERVER.height / 2 + 4;
   const angles = Array.from({ length: count }, (_, index) => ((index - 0.5) / count) * 2 * Math.PI);

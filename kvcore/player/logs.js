@@ -101,7 +101,9 @@ class LogView {
 
   renderRow(name, replica, columns, y) {
     const isUp = this.playback.status(name) === "up";
-    const leads = isUp && replica.role === "leader";
+    let [color, sign] = ["", ""];
+    if (!isUp) [color, sign] = ["lost", "×"];
+    else if (replica.role === "leader") [color, sign] = ["leader", "▲"];
     const committed = columns.findLast(({ index }) => index <= replica.commit);
     const isInGap = (replica.commit ?? 0) > (committed?.index ?? 0);
     const commitX =
@@ -116,7 +118,7 @@ class LogView {
     const end = columns.at(-1);
     if (replica.last > end?.index) gaps.push({ x: end.x + end.width + ENTRY_GAP + ELLIPSIS_WIDTH });
     return [
-      html`<text y="${y + 22}" class="bold ${leads ? "leader" : isUp ? "" : "lost"}">${name}${leads ? "▲" : isUp ? "" : "×"}</text>`,
+      html`<text y="${y + 22}" class="bold ${color}">${name}${sign}</text>`,
       ...gaps.map(
         ({ x }) => html`<text x="${x - ELLIPSIS_WIDTH - 1}" y="${y + 20}" class="small">…</text>`,
       ),

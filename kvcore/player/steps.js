@@ -166,7 +166,8 @@ function markRoutine(steps, clicks, pace) {
       seen[pattern] > Math.max(times, kind === "log" ? 3 : Number(SETBACKS.includes(kind))) &&
       !isEnd &&
       !NEVER_QUICK.includes(kind);
-    step.skip = isSetup ? "setup" : isRoutine ? "routine" : "";
+    if (isSetup) step.skip = "setup";
+    else step.skip = isRoutine ? "routine" : "";
     if (kind === "created") isSetup = false;
   }
 }
