@@ -152,7 +152,12 @@ def _recover_store(directory: Path, server: str, into: Path | None, *, skip_prom
             _check_member(cluster, server, is_copy=into is not None)
         _print_contents(cluster.members, cluster.streams(server))
         lost = [name for name in cluster.members if name != server]
-        warning = _COPY_NOTICE if into else _WARNING if lost else _RESUME_NOTICE
+        if into:
+            warning = _COPY_NOTICE
+        elif lost:
+            warning = _WARNING
+        else:
+            warning = _RESUME_NOTICE
         sys.stdout.write(warning.format(lost=", ".join(lost), server=server))
         question = f"Create {into}?" if into else f"Make {server} a single-server cluster?"
         if not skip_prompt and not _confirm(question):

@@ -26,13 +26,12 @@ def sim(
     if is_operational and is_swarm:
         sys.stderr.write("kvcore sim: use either --operational or --swarm\n")
         return 2
-    config = (
-        draw_config(seed)
-        if is_swarm
-        else OPERATIONAL_CONFIG
-        if is_operational
-        else FaultRunConfig()
-    )
+    if is_swarm:
+        config = draw_config(seed)
+    elif is_operational:
+        config = OPERATIONAL_CONFIG
+    else:
+        config = FaultRunConfig()
     try:
         schedule = None if faults is None else read_faults(faults)
     except ValueError as error:

@@ -46,6 +46,10 @@ def list_messages(records: Iterable[Trace], since: Nanos) -> list[MessageRow]:
 def _convert(message: TracedMessage) -> MessageRow:
     sent = to_seconds(message.sent)
     received = None if message.arrived is None else to_seconds(message.arrived)
+    if message.is_lost:
+        outcome = "lost"
+    else:
+        outcome = "in flight" if received is None else "delivered"
     return MessageRow(
         sent=sent,
         received=received,
@@ -57,7 +61,7 @@ def _convert(message: TracedMessage) -> MessageRow:
         term=read_int(message.fields, "term") if message.rpc else None,
         entries=len(message.indexes),
         heartbeat=message.is_heartbeat,
-        outcome="lost" if message.is_lost else "in flight" if received is None else "delivered",
+        outcome=outcome,
     )
 
 

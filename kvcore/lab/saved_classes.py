@@ -41,10 +41,10 @@ def save_class(cls: type, name: str = "my_raft.py") -> str:
     file, module_file = own_file or _make_temporary_folder() / name, _find_module_file(cls)
     if module_file == file or _has_methods_in(cls, file):
         alias = CLASS_NAMES.get(name, cls.__name__)
-        advice = f" It must also have the line `{alias} = {cls.__name__}`." * (
-            alias != cls.__name__
-        )
-        print_message(f"{name} already defines {cls.__name__}.{advice}")
+        message = f"{name} already defines {cls.__name__}."
+        if alias != cls.__name__:
+            message += f" It must also have the line `{alias} = {cls.__name__}`."
+        print_message(message)
         return f"{file}:{cls.__name__}"
     source = _build_source(cls, name, is_imported=module_file is not None)
     imports_file = re.search(rf"(?m)^\s*(from|import) {re.escape(file.stem)}\b", source)

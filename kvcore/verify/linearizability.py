@@ -185,9 +185,8 @@ class _KeySearch:
             for op in ordered
             if op.result == "unknown"
         ]
-        self.writes_by_effect: dict[object, list[int]] = defaultdict(
-            list
-        )  # effect -> unknown writes
+        # The writes with an unknown outcome.
+        self.writes_by_effect: dict[object, list[int]] = defaultdict(list)
         for number, write in enumerate(self.unknown):
             for effect in _effects_of(write):
                 self.writes_by_effect[effect].append(number)

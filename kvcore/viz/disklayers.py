@@ -30,17 +30,8 @@ def disk_layers(
     counts = (buffered, cached, stored)
     canvas = Canvas()
     canvas.text(_LEFT, 22, title, "big")
-    for column, ((name, location), count) in enumerate(zip(_LAYERS, counts, strict=True)):
-        x = _LEFT + column * _STEP
-        is_durable = column == len(_LAYERS) - 1
-        fill = "boxed" if is_durable else "lost" if count else "ground"
-        ink = " ground" if fill == "lost" else ""
-        canvas.rect(x, _BOX_TOP, _BOX_WIDTH, _BOX_HEIGHT, fill)
-        edge = "client-edge" if is_durable else "lost-edge" if count else "line-edge dashed"
-        canvas.rect(x, _BOX_TOP, _BOX_WIDTH, _BOX_HEIGHT, edge, stroke_width="2")
-        canvas.text(x + 12, _BOX_TOP + 24, name, f"bold{ink}")
-        canvas.text(x + 12, _BOX_TOP + 42, location, f"small{ink}")
-        canvas.text(x + 12, _BOX_TOP + 74, _format_write_count(count), f"big{ink}")
+    for column, count in enumerate(counts):
+        _draw_layer(canvas, column, count)
     for column, call in enumerate(("write()", "fsync()")):
         start = _LEFT + column * _STEP + _BOX_WIDTH + 6
         end = start + _STEP - _BOX_WIDTH - 12
@@ -69,6 +60,24 @@ def disk_layers(
     )
 
 
+def _draw_layer(canvas: Canvas, column: int, count: int) -> None:
+    name, location = _LAYERS[column]
+    x = _LEFT + column * _STEP
+    is_durable = column == len(_LAYERS) - 1
+    if is_durable:
+        fill, edge = "boxed", "client-edge"
+    elif count:
+        fill, edge = "lost", "lost-edge"
+    else:
+        fill, edge = "ground", "line-edge dashed"
+    ink = " ground" if fill == "lost" else ""
+    canvas.rect(x, _BOX_TOP, _BOX_WIDTH, _BOX_HEIGHT, fill)
+    canvas.rect(x, _BOX_TOP, _BOX_WIDTH, _BOX_HEIGHT, edge, stroke_width="2")
+    canvas.text(x + 12, _BOX_TOP + 24, name, f"bold{ink}")
+    canvas.text(x + 12, _BOX_TOP + 42, location, f"small{ink}")
+    canvas.text(x + 12, _BOX_TOP + 74, _format_write_count(count), f"big{ink}")
+
+
 def _draw_bracket(canvas: Canvas, y: float, fault: str, layers: int, count: int) -> None:
     """Draw a bracket under the layers that a fault erases."""
     right = _LEFT + (layers - 1) * _STEP + _BOX_WIDTH
@@ -79,7 +88,9 @@ def _draw_bracket(canvas: Canvas, y: float, fault: str, layers: int, count: int)
 
 
 def _format_write_count(count: int) -> str:
-    return "nothing" if not count else f"{count:,} write{'s' * (count != 1)}"
+    if not count:
+        return "nothing"
+    return "1 write" if count == 1 else f"{count:,} writes"
 
 
 assert _LEFT + 2 * _STEP + _BOX_WIDTH <= WIDTH

@@ -67,13 +67,11 @@ def cluster_overview(
     cuts, partition = describe_network([log.name for log in logs], blocked)
     bottom = draw_paragraph(canvas, _TOP + height + 20, " ".join(partition + cuts), "bold lost")
     description = " ".join((_build_alt_text(logs, client_at), *partition, *cuts))
-    table = Table(
-        ("server", "process", "client", "on its disk"),
-        tuple(
-            (e.name, describe_server(e, logs), "here" * (e.name == client_at), _describe_writes(e))
-            for e in logs
-        ),
-    )
+    rows = []
+    for log in logs:
+        client = "here" if log.name == client_at else ""
+        rows.append((log.name, describe_server(log, logs), client, _describe_writes(log)))
+    table = Table(("server", "process", "client", "on its disk"), tuple(rows))
     return Picture(
         canvas.render(bottom, title or "cluster overview", description),
         description,
@@ -108,8 +106,11 @@ def _draw_process(canvas: Canvas, y: float, log: ServerLog, state: str) -> None:
         canvas.rect(_PROCESS_X, y, _PROCESS_WIDTH, _ROW_HEIGHT, f"{role}-edge", stroke_width=stroke)
     ink = "ground" if is_faulty else role
     canvas.text(_PROCESS_X + 12, y + 26, log.name, f"big {ink}")
-    sign = "× " if log.down else "▲ " if role == "leader" else ""
-    canvas.text(_PROCESS_X + 12, y + 46, sign + state, f"bold {ink}")
+    if log.down:
+        state = f"× {state}"
+    elif role == "leader":
+        state = f"▲ {state}"
+    canvas.text(_PROCESS_X + 12, y + 46, state, f"bold {ink}")
     if not log.down:
         right = _PROCESS_X + _PROCESS_WIDTH
         canvas.arrow((right + 3, y + _ROW_HEIGHT / 2), (_DISK_X - 4, y + _ROW_HEIGHT / 2), role)
@@ -126,7 +127,8 @@ def _draw_disk(canvas: Canvas, y: float, log: ServerLog, committed: set[LogEntry
     canvas.path(f"M{left} {top}A{arc} 0 0 0 {right} {top}", "ink-edge", stroke_width="1.4")
     boxes = [(e.text, e in log.uncommitted) for e in _list_writes(log)]
     if behind := sum(entry.index > log.commit for entry in committed.difference(log.entries)):
-        boxes.append((f"{behind} write{'s' * (behind > 1)} missing", False))
+        noun = "write" if behind == 1 else "writes"
+        boxes.append((f"{behind} {noun} missing", False))
     if len(boxes) > _MAX_ENTRIES:
         canvas.text(left + 3, y + 39, "…", "small")
     boxes = boxes[-_MAX_ENTRIES:]
@@ -155,7 +157,9 @@ def _describe_writes(log: ServerLog) -> str:
         f"{entry.text} (not committed)" if entry in log.uncommitted else entry.text
         for entry in _list_writes(log)
     ]
-    return ", ".join(["compacted entries"] * bool(log.compacted) + writes) or "no writes yet"
+    if log.compacted:
+        writes.insert(0, "compacted entries")
+    return ", ".join(writes) or "no writes yet"
 
 
 def _build_alt_text(logs: Sequence[ServerLog], client_at: str) -> str:

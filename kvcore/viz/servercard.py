@@ -147,7 +147,9 @@ def timer_arc(
 def _format_entry_count(count: int | None) -> str:
     if count is None:
         return "?"
-    return "nothing" if not count else f"{count} entr{'y' if count == 1 else 'ies'}"
+    if not count:
+        return "nothing"
+    return "1 entry" if count == 1 else f"{count} entries"
 
 
 def state_sentence(server: ServerState) -> str:
@@ -185,14 +187,11 @@ def state_table(servers: Sequence[ServerState]) -> Table:
             numbers = ("?", "?", "?")
         row = [server.name, state, *numbers, server.engine, _format_entry_count(server.unsynced)]
         row = [server.name, state, *("",) * 5] if server.role == "no replica" else row
-        row += (
-            [server.voted_for or ("" if server.role == "no replica" else "none")] if votes else []
-        )
-        row += (
-            ["" if server.timer is None else f"{_format_percent(server.timer)} left"]
-            if timers
-            else []
-        )
+        if votes:
+            no_vote = "" if server.role == "no replica" else "none"
+            row.append(server.voted_for or no_vote)
+        if timers:
+            row.append("" if server.timer is None else f"{_format_percent(server.timer)} left")
         rows.append(tuple(row))
     extra_columns = (["vote"] if votes else []) + (["election timer"] if timers else [])
     return Table((*columns, *extra_columns), tuple(rows))

@@ -81,8 +81,9 @@ class _Replica(FrozenStruct):
 
     @property
     def badge(self) -> str:
-        sign = "× " if self.log.down else "▲ " if self.log.role == "leader" else ""
-        return sign + self.state
+        if self.log.down:
+            return f"× {self.state}"
+        return f"▲ {self.state}" if self.log.role == "leader" else self.state
 
     @property
     def gaps(self) -> list[tuple[range, str]]:
@@ -228,10 +229,13 @@ def describe_server(log: ServerLog, logs: Sequence[ServerLog]) -> str:
         return log.status or "crashed"
     if log.role != "leader":
         return log.status or log.role
+    if log.status:
+        return f"{log.status} leader"
     rival_terms = [other.term for other in _list_leaders(logs) if other.name != log.name]
     newest = max(rival_terms, default=-1)
-    kind = log.status or ("old" if newest > log.term else "rival" if newest == log.term else "")
-    return f"{kind} leader".lstrip()
+    if newest > log.term:
+        return "old leader"
+    return "rival leader" if newest == log.term else "leader"
 
 
 def _describe_leaders(logs: Sequence[ServerLog]) -> list[str]:
@@ -331,8 +335,9 @@ class _Row(FrozenStruct):
             if free := [column[-1] for column in empty if column[-1] in indexes]:
                 self._draw_gap(self.x(free[0]), self.x(free[-1]) + self.box_width, indexes, cause)
         if commit := min(log.commit, log.last_index):
-            is_shown = any(commit in column for column in self.grid.columns)
-            x = self.x(commit) + self.grid.pitch * is_shown - _BOX_GAP / 2
+            x = self.x(commit) - _BOX_GAP / 2
+            if any(commit in column for column in self.grid.columns):
+                x += self.grid.pitch
             bottom = self.y + _BOX_HEIGHT + 3
             self.canvas.line(x, self.y - 5, x, bottom, "ink-edge", stroke_width="4")
         self._draw_captions()
@@ -419,7 +424,9 @@ class _Row(FrozenStruct):
                 self._draw_entry_text(removed[-1], y, " ground")
             else:
                 self._draw_count(column.start, y, len(removed), " ground")
-        caption = f"× {log.removal_label} on {log.name}" + _AFTER_COMMIT * log.has_undone_commit
+        caption = f"× {log.removal_label} on {log.name}"
+        if log.has_undone_commit:
+            caption += _AFTER_COMMIT
         first = min(entry.index for entry in log.truncated)
         self._draw_fault(first, y + _BOX_HEIGHT + 11, caption)
 
@@ -457,7 +464,7 @@ def _build_legend(replicas: Sequence[_Replica]) -> str:
 
 
 def _format_range(indexes: range) -> str:
-    return f"#{indexes[0]}" + f"–{indexes[-1]}" * (len(indexes) > 1)
+    return f"#{indexes[0]}–{indexes[-1]}" if len(indexes) > 1 else f"#{indexes[0]}"
 
 
 def _build_alt_text(title: str, replicas: Sequence[_Replica]) -> str:
@@ -472,7 +479,8 @@ def _build_alt_text(title: str, replicas: Sequence[_Replica]) -> str:
         facts += [f"#{index} conflicts with the leader" for index in replica.conflicts[:1]]
         if log.truncated:
             removed = ", ".join(f"{entry.index} of term {entry.term}" for entry in log.truncated)
-            facts.append(f"{log.removal_label} {removed}" + _AFTER_COMMIT * log.has_undone_commit)
+            suffix = _AFTER_COMMIT if log.has_undone_commit else ""
+            facts.append(f"{log.removal_label} {removed}{suffix}")
         sentences.append(", ".join(facts))
     return f"{title}: {'; '.join(sentences) or 'no replicas'}."
 
@@ -483,8 +491,10 @@ def _tabulate(replica: _Replica) -> list[tuple[str, ...]]:
     rows += [(indexes[0], "", _format_range(indexes), cause) for indexes, cause in replica.gaps]
     for entry in log.entries:
         state = "committed" if entry.index <= log.commit else "not known to be committed"
-        state += ", not on disk" * (entry.index in log.unsynced)
-        state += ", conflicts with the leader" * (entry.index in replica.conflicts)
+        if entry.index in log.unsynced:
+            state += ", not on disk"
+        if entry.index in replica.conflicts:
+            state += ", conflicts with the leader"
         rows.append((entry.index, str(entry.term), entry.text, state))
     rows.sort(key=lambda row: row[0])
     table = [(log.name, *map(str, row)) for row in rows]

@@ -152,9 +152,12 @@ class SpaceTimeCanvas(Struct):
         """Draw a message. One that has not arrived is either in flight, or lost and ends in ×."""
         x1, y1, y2 = self.x(sender[1]), self.heights[sender[0]], self.heights[receiver[0]]
         down, style = math.copysign(1, y2 - y1), "dotted" if is_reply else ""
-        y1 += down * _BAR / 2 * (sender[0] in self.clients)
+        if sender[0] in self.clients:
+            y1 += down * _BAR / 2
         if receiver[1] is not None:
-            x2, y2 = self.x(receiver[1]), y2 - down * _BAR / 2 * (receiver[0] in self.clients)
+            x2 = self.x(receiver[1])
+            if receiver[0] in self.clients:
+                y2 -= down * _BAR / 2
         elif is_in_flight:
             x2, y2 = self.x(self.span), y1 + down * _LANE * 0.6
             label = f"{label} (in flight)".lstrip()

@@ -26,10 +26,7 @@ from kvcore.jetstream.errors import BAD_REQUEST, ConfigError, placement_failed
 from kvcore.jetstream.go_format import quote_json
 from kvcore.jetstream.placement import PlacementCandidate, PlacementError, has_tags, in_cluster
 from kvcore.jetstream.stream.config import PlacementSchema
-from kvcore.jetstream.validation import (
-    StrictStruct,
-    parse_request,
-)
+from kvcore.jetstream.validation import StrictStruct, parse_request
 
 
 class _StepDownRequest(StrictStruct):

@@ -128,7 +128,8 @@ def _describe_missing_replicas(
         return {}
     copied = {replica.name: replica.copied for replica in group_info.followers}
     details = [f"copying to {name}: {copied.get(name, 0)} %" for name in joining]
-    details += ["waiting for a server"] * (len(peers) < desired_count)
+    if len(peers) < desired_count:
+        details.append("waiting for a server")
     description = ", ".join((f"{len(peers) - len(joining)} of {desired_count} replicas", *details))
     return {"description": description, "type": "catchup" if joining else "quorum"}
 

@@ -81,7 +81,12 @@ class Transform(FrozenStruct):
             token for token, pattern in zip(tokens, source_tokens, strict=False) if pattern == "*"
         ]
         rest = ".".join(tokens[len(source_tokens) - 1 :])
-        return ".".join(
-            captures[part] if isinstance(part, int) else rest if part == ">" else part
-            for part in self.parts
-        )
+        target_tokens = []
+        for part in self.parts:
+            if isinstance(part, int):
+                target_tokens.append(captures[part])
+            elif part == ">":
+                target_tokens.append(rest)
+            else:
+                target_tokens.append(part)
+        return ".".join(target_tokens)

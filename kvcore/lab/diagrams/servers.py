@@ -64,4 +64,6 @@ def group_name(bucket: str) -> str:
 
 def _label_status(state: HostState) -> str:
     """Return the label of a server that is not running, or "" if it is up."""
-    return "" if state is HostState.UP else "down" if state is HostState.CRASHED else state.value
+    if state is HostState.UP:
+        return ""
+    return "down" if state is HostState.CRASHED else state.value

@@ -20,11 +20,7 @@ from kvcore.node.config import NodeConfig
 from kvcore.structs import FrozenStruct
 
 # Subjects reserved for the system account, and denied to anonymous clients.
-SYSTEM_SUBJECTS = (
-    "$SYS.REQ.SERVER.>",
-    "$JS.API.META.LEADER.STEPDOWN",
-    "$JS.API.SERVER.REMOVE",
-)
+SYSTEM_SUBJECTS = ("$SYS.REQ.SERVER.>", "$JS.API.META.LEADER.STEPDOWN", "$JS.API.SERVER.REMOVE")
 API_LEVEL = 1  # the JetStream API level of nats-server 2.11
 ACCOUNT = "$G"  # nats-server's name for the account of a server without accounts
 
