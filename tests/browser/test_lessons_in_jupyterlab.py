@@ -5,7 +5,6 @@ Each notebook runs from top to bottom, then each widget is operated once per the
 """
 
 import re
-from pathlib import Path
 from typing import assert_never
 
 import pytest
@@ -26,7 +25,6 @@ from tests.support.wait import PAGE_S
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]  # one JupyterLab
 
-ROOT = Path(__file__).parents[2]
 BROKEN = re.compile(
     "model not found|Error (displaying|creating) widget|Loading widget", re.IGNORECASE
 )

@@ -21,9 +21,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("containers")]  # one 
 SERVERS = ("n1", "n2", "n3")
 
 
-def test_compose_cluster_requires_password_and_survives_server_failure(
-    tmp_path: Path,
-) -> None:
+def test_compose_cluster_requires_password_and_survives_server_failure(tmp_path: Path) -> None:
     client = connect()
     try:
         tag = images.ensure_image(client, "kvcore", report=lambda line: None)

@@ -10,10 +10,7 @@ from kvcore.lab.checks.answers import right_answers
 from kvcourse.exercises.lesson15_membership.experiments import create_orders
 from tests.support.wait import eventually
 
-pytestmark = [
-    pytest.mark.docker,
-    pytest.mark.xdist_group("containers"),
-]
+pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("containers")]
 
 
 @pytest.mark.serial  # a put fails if load triggers an election

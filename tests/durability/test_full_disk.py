@@ -118,9 +118,7 @@ def test_full_disk_rejects_writes_serves_reads_and_recovers(disk: Path, way: str
 
 
 @pytest.mark.parametrize("disk", [100], indirect=True)
-def test_rocksdb_compacts_on_full_disk_and_reclaims_deleted_space(
-    disk: Path,
-) -> None:
+def test_rocksdb_compacts_on_full_disk_and_reclaims_deleted_space(disk: Path) -> None:
     require("rocksdb")
     from kvcore.storage.rocks import Rocks
 

@@ -8,8 +8,6 @@ from kvcore.limits import HOUR_NS, MILLISECOND_NS, MINUTE_NS, SECOND_NS
 from kvcore.storage import keys
 from tests.support.stream_harness import START, StreamHarness
 
-HOUR = 3600
-
 
 @pytest.fixture
 def clock():

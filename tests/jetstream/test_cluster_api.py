@@ -172,10 +172,7 @@ def test_stream_and_consumer_responses_include_cluster_info(api):
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
-        (
-            {"placement": {"preferred": "zz"}},
-            (400, 10005, 'preferred server "zz" not known'),
-        ),
+        ({"placement": {"preferred": "zz"}}, (400, 10005, 'preferred server "zz" not known')),
         (
             {"placement": {"preferred": "n1"}},
             (400, 10005, 'preferred server "n1" is already leader'),
@@ -239,11 +236,7 @@ def test_consumers_leader_steps_down_with_its_stream(api):
             {"bogus": 1},
             (400, 10025, 'invalid JSON: json: unknown field "bogus"'),
         ),
-        (
-            "SERVER.REMOVE",
-            {"peer": "zz"},
-            (400, 10044, "server is not a member of the cluster"),
-        ),
+        ("SERVER.REMOVE", {"peer": "zz"}, (400, 10044, "server is not a member of the cluster")),
         ("SERVER.REMOVE", b"", (400, 10003, "bad request")),
         ("SERVER.REMOVE", {}, (400, 10003, "bad request")),
     ],

@@ -92,9 +92,8 @@ def test_ttl_features_require_level_one():
 
 def test_marker_ttl_enables_required_features():
     config = parse_config(subject_delete_marker_ttl=SECOND_NS, deny_purge=True)
-    assert (config.allow_msg_ttl, config.allow_rollup_hdrs, config.deny_purge) == (
-        True, True, False,
-    )  # fmt: skip
+    flags = (config.allow_msg_ttl, config.allow_rollup_hdrs, config.deny_purge)
+    assert flags == (True, True, False)
 
 
 def test_default_duplicate_window_is_capped_by_max_age():
@@ -190,10 +189,7 @@ NAME_RULE = "stream name is required and can not contain '.', '*', '>', '\\', '/
         ({"name": "a b"}, NAME_RULE),
         ({"name": "x" * 256}, "stream name is too long, maximum allowed is 255"),
         ({"description": "x" * 4097}, "stream description is too long, maximum allowed is 4096"),
-        (
-            {"metadata": {"k": "v" * 131072}},
-            "stream metadata exceeds maximum size of 131072 bytes",
-        ),
+        ({"metadata": {"k": "v" * 131072}}, "stream metadata exceeds maximum size of 131072 bytes"),
         ({"num_replicas": 6}, "maximum replicas is 5"),
         ({"max_age": -1}, "max age can not be negative"),
         ({"max_age": 5}, "max age needs to be >= 100ms"),
@@ -203,10 +199,7 @@ NAME_RULE = "stream name is required and can not contain '.', '*', '>', '\\', '/
             {"max_age": SECOND_NS, "duplicate_window": 2 * SECOND_NS},
             "duplicates window can not be larger then max age",
         ),
-        (
-            {"deny_purge": True, "allow_rollup_hdrs": True},
-            "roll-ups require the purge permission",
-        ),
+        ({"deny_purge": True, "allow_rollup_hdrs": True}, "roll-ups require the purge permission"),
         (
             {"discard_new_per_subject": True},
             "discard new per subject requires discard new policy to be set",
@@ -215,10 +208,7 @@ NAME_RULE = "stream name is required and can not contain '.', '*', '>', '\\', '/
             {"discard_new_per_subject": True, "discard": "new"},
             "discard new per subject requires max msgs per subject > 0",
         ),
-        (
-            {"subject_delete_marker_ttl": 5},
-            "subject delete marker TTL must be at least 1 second",
-        ),
+        ({"subject_delete_marker_ttl": 5}, "subject delete marker TTL must be at least 1 second"),
         ({"subject_delete_marker_ttl": -1}, "subject delete marker TTL must not be negative"),
         ({"subjects": ["a b"]}, "invalid subject"),
         ({"subjects": ["a..b"]}, "invalid subject"),
@@ -236,10 +226,7 @@ NAME_RULE = "stream name is required and can not contain '.', '*', '>', '\\', '/
             {"republish": {"src": ">", "dest": "$KV.b.x"}},
             "stream configuration for republish destination forms a cycle",
         ),
-        (
-            {"placement": {"preferred": "n1"}},
-            "preferred server not permitted in placement",
-        ),
+        ({"placement": {"preferred": "n1"}}, "preferred server not permitted in placement"),
     ],
 )
 def test_validation_errors_match_nats_server(fields, text):
@@ -277,11 +264,7 @@ CHANGE = "stream configuration update can not"
     ("before", "after", "text"),
     [
         ({}, {"storage": "memory"}, f"{CHANGE} change storage type"),
-        (
-            {},
-            {"retention": "workqueue"},
-            f"{CHANGE} change retention policy to/from workqueue",
-        ),
+        ({}, {"retention": "workqueue"}, f"{CHANGE} change retention policy to/from workqueue"),
         ({"deny_delete": True}, {}, f"{CHANGE} cancel deny message deletes"),
         ({"deny_purge": True}, {}, f"{CHANGE} cancel deny purge"),
         ({"sealed": True}, {}, f"{CHANGE} unseal a sealed stream"),

@@ -177,10 +177,7 @@ def test_overwritten_value_leaves_the_snapshot_and_the_new_one_joins_it():
 
 @pytest.mark.parametrize(
     "command",
-    [
-        DeleteMessage(2, no_erase=False, reply="", time=0),
-        Purge("$KV.b.b", 0, 0, "", 0),
-    ],
+    [DeleteMessage(2, no_erase=False, reply="", time=0), Purge("$KV.b.b", 0, 0, "", 0)],
 )
 def test_removal_reduces_pending_count_immediately(api, command):
     put_keys(api, "a", "b", "c")

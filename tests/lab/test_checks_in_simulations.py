@@ -2,7 +2,6 @@
 
 import re
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -11,7 +10,6 @@ from kvcore.lab.checks.sandbox import NeverReturned
 from tests.support.grading import SAMPLE
 from tests.support.kernel import Kernel
 
-ROOT = str(Path(__file__).resolve().parents[2])
 SETUP = """
 import asyncio
 from kvcore.lab import Cluster, check

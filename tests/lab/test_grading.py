@@ -93,9 +93,6 @@ def test_solve_replaces_only_stub_cells(notebook, approach):
 
 def test_detects_leaked_solution_regardless_of_whitespace(notebook):
     assert grading.find_leaks(notebook, "90") == []
-    leaky = [
-        *STUBS,
-        cell("def f(n):\n        doubled = _twice(  number)\n        return doubled"),
-    ]
+    leaky = [*STUBS, cell("def f(n):\n        doubled = _twice(  number)\n        return doubled")]
     notebook.write_text(json.dumps({"cells": leaky}))
     assert grading.find_leaks(notebook, "90") == ["90a double_multiply"]

@@ -6,10 +6,7 @@ import pytest
 
 from kvcore.cluster import run_isolated
 from kvcourse.exercises.lesson15_membership.b_safe_sequences import end_states_by_counting
-from kvcourse.exercises.lesson15_membership.experiments import (
-    BUCKET,
-    create_orders,
-)
+from kvcourse.exercises.lesson15_membership.experiments import BUCKET, create_orders
 
 pytestmark = pytest.mark.slow
 

@@ -29,10 +29,7 @@ from kvcourse.exercises.lesson18_real_nats.comparison import (
 )
 from tests.support.lesson_files import BY_NUMBER, read
 from tests.support.require import require
-from tests.support.stale_reads import (
-    count_puts_until_stale,
-    read_from_deposed_leader,
-)
+from tests.support.stale_reads import count_puts_until_stale, read_from_deposed_leader
 from tests.support.wait import HANG_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -356,9 +353,8 @@ def test_nats_server_quorum_loss_and_election():
     assert observed["puts"][0] == "unknown"
     assert observed["puts"][-1] == "refused"
     assert observed["quorum"] >= seconds(get_expected("quorum", "nats"))[0] - 1
-    assert (
-        observed["election"] >= seconds(get_expected("election", "nats"))[0] - 1.5
-    )  # since a heartbeat
+    # The election timer has been running since the last heartbeat.
+    assert observed["election"] >= seconds(get_expected("election", "nats"))[0] - 1.5
     assert observed["heartbeat"] >= seconds(get_expected("heartbeat", "nats"))[0] / 2
 
 

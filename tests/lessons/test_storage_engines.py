@@ -5,11 +5,7 @@ import pytest
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import grade
 from kvcore.verify.model_checker import Bounds
-from kvcourse.exercises.lesson11_storage import (
-    a_lost_writes,
-    b_fsync_order,
-    fault_cases,
-)
+from kvcourse.exercises.lesson11_storage import a_lost_writes, b_fsync_order, fault_cases
 
 SEEDS = range(1, 7)
 

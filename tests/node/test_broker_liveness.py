@@ -104,8 +104,9 @@ def test_disconnected_client_gets_no_output_or_second_close() -> None:
 
 def test_lame_duck_notifies_clients_and_closes_them_gradually() -> None:
     harness = BrokerHarness(lame_duck_grace=10 * SECOND, lame_duck_duration=40 * SECOND)
-    for conn in (1, 2, 3):
-        harness.connect(conn, FULL + b"PING\r\n" if conn == 1 else FULL if conn == 2 else QUIET)
+    harness.connect(1, FULL + b"PING\r\n")
+    harness.connect(2, FULL)
+    harness.connect(3, QUIET)
     harness.broker.enter_lame_duck(0)
     harness.broker.enter_lame_duck(0)
     assert harness.broker.is_lame_duck

@@ -201,9 +201,7 @@ def test_header_block_of_zero_length_makes_a_plain_message() -> None:
 
 
 @pytest.mark.parametrize("rest", [b"xx\r\n", b"x", b"", b"xxx\r\n", b"xx\n"])
-def test_hpub_without_header_support_closes_before_payload(
-    rest: bytes,
-) -> None:
+def test_hpub_without_header_support_closes_before_payload(rest: bytes) -> None:
     harness = BrokerHarness()
     assert harness.connect(1, QUIET + b"HPUB a 1 2\r\n" + rest) == b""
     assert harness.closed == [1]
@@ -407,9 +405,7 @@ def test_batch_counts_toward_later_unsub_max() -> None:
     assert harness.take_output(1).count(b"MSG ") == 1
 
 
-def test_batch_over_pending_limit_closes_slow_consumer(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_batch_over_pending_limit_closes_slow_consumer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_PENDING_OUTPUT_BYTES", 30)
     harness = BrokerHarness()
     harness.connect(1, FULL + b"SUB a 1\r\n")

@@ -4,11 +4,7 @@ import pytest
 
 from kvcore.storage.base import StorageError
 from tests.support.group_harness import GroupHarness
-from tests.support.stores import (
-    RemovesBeforeSyncing,
-    SyncsBeforeWriting,
-    simulated,
-)
+from tests.support.stores import RemovesBeforeSyncing, SyncsBeforeWriting, simulated
 
 SEEDS = 200
 
@@ -60,9 +56,8 @@ def run_power_cuts(seed, early_acks=False, inject_bug=lambda fs: fs):
             proposed += batch
             run.iterate(batch)
         disk.power_cut()
-        again = GroupHarness(
-            inject_bug(disk), lead=rng.random() < 0.5
-        )  # or dies before its first sync
+        # A server that doesn't lead dies before its first sync.
+        again = GroupHarness(inject_bug(disk), lead=rng.random() < 0.5)
         reapplied += len(again.machine.applied_here)
         found = again.machine.commands
         assert found == proposed[: len(found)], "order or content changed"

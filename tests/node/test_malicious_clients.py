@@ -114,9 +114,8 @@ def test_pause_until_far_future_is_clamped(server):
     again.client()
     for answer in (paused, again.request("$JS.API.CONSUMER.INFO.A.d")):
         assert answer["paused"]
-        assert (
-            answer["pause_remaining"] == 2**63 - 1
-        )  # the largest duration that Go clients can parse
+        # The largest duration that Go clients can parse.
+        assert answer["pause_remaining"] == 2**63 - 1
 
 
 def test_rejects_backoff_beyond_int64(server):

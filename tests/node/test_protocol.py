@@ -84,10 +84,7 @@ EXAMPLES: list[protocol.Frame] = [
             9,
             8,
             0,
-            (
-                StoredMessage(6, "a.b", None, b"\n", 1),
-                StoredMessage(8, "\udcff", b"h", b"", 2),
-            ),
+            (StoredMessage(6, "a.b", None, b"\n", 1), StoredMessage(8, "\udcff", b"h", b"", 2)),
         ),
     ),
     LeaveRequest(7),

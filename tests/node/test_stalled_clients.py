@@ -68,7 +68,8 @@ def test_only_publishers_to_slow_peer_stall(servers, end):
     servers.settle()
     assert stalled(servers) == ()
     assert numbers(servers.take_output(servers.local_subscriber)) == [5, 6]
-    assert numbers(servers.take_output(servers.remote_subscriber)) == [4] * (end == "it catches up")
+    expected = [4] if end == "it catches up" else []
+    assert numbers(servers.take_output(servers.remote_subscriber)) == expected
 
 
 def test_unauthenticated_publisher_is_closed_not_stalled():

@@ -96,7 +96,7 @@ def test_work_in_an_update_is_backed_up(folders, action, is_edited):
     else:
         reset_lesson(find_lesson("01", course), work)
     backups = [path.read_text() for path in work.glob("*.new.old-*.ipynb")]
-    assert backups == ["my new answer"] * is_edited
+    assert backups == (["my new answer"] if is_edited else [])
 
 
 def test_an_updated_lesson_replaces_an_untouched_copy(folders):

@@ -32,12 +32,7 @@ def file(tmp_path):
 
 @pytest.mark.parametrize(
     "words",
-    [
-        ["-p", "5222"],
-        ["--port", "5222"],
-        ["-port=5222"],
-        ["--p=5222"],
-    ],
+    [["-p", "5222"], ["--port", "5222"], ["-port=5222"], ["--p=5222"]],
 )
 def test_accepts_all_go_flag_syntaxes(words):
     assert settings(*words).port == 5222
@@ -247,11 +242,7 @@ def test_a_variable_may_come_from_the_environment(file):
         ("cluster { authorization { user: x } }\n", 1, "must be set together"),
         ("cluster { authorization { users: [] } }\n", 1, "users is not supported"),
         ("cluster { permissions { import: x } }\n", 1, "cluster.permissions is not supported"),
-        (
-            "accounts { A { users: [] }\n B { users: [] } }\n",
-            2,
-            "only one non-system account",
-        ),
+        ("accounts { A { users: [] }\n B { users: [] } }\n", 2, "only one non-system account"),
         ("\naccounts { A { jetstream: disabled } }\n", 2, "jetstream must be enabled"),
         (
             "authorization { users: [{user: a, password: b, permissions: {publsh: a}}] }",

@@ -237,10 +237,7 @@ def test_sigterm_sends_shutdown_status_to_pending_pulls(server):
 
 def test_lame_duck_notifies_clients_and_exits(tmp_path):
     config = "lame_duck_duration: 300ms\nlame_duck_grace_period: 50ms\n"
-    with (
-        running("kvcore", config=config) as server,
-        RawClient(server.port, CONNECT) as wire,
-    ):
+    with running("kvcore", config=config) as server, RawClient(server.port, CONNECT) as wire:
         done = subprocess.run(
             [*SERVE_COMMAND, "--signal", f"ldm={server.pid}"],
             capture_output=True,

@@ -133,9 +133,8 @@ def test_zero_sleep_loop_reports_stall_with_line(loop):
 
 
 def test_cpu_limit_stops_infinite_loop(loop, monkeypatch):
-    monkeypatch.setattr(
-        "kvcore.sim.runtime.loop.WALL_TIME_FACTOR", 10_000
-    )  # tolerate a busy machine
+    # Tolerate a busy machine.
+    monkeypatch.setattr("kvcore.sim.runtime.loop.WALL_TIME_FACTOR", 10_000)
     loop.stall_cpu_ns = 50 * limits.MILLISECOND_NS
 
     with pytest.raises(SimulationStalled, match=r"0\.05 s of CPU.*stall_seconds=0\.15"):

@@ -120,9 +120,8 @@ def test_patched_client_uses_virtual_clock_and_seeded_rng():
     simulation.close()
     simulation = Simulation(seed=1)
     assert simulation.run(main()) == first
-    assert (
-        abs(client.time.monotonic() - time.monotonic()) < 60
-    )  # outside a simulation: the real one
+    # Outside a simulation, nats-py reads the real clock.
+    assert abs(client.time.monotonic() - time.monotonic()) < 60
     simulation.close()
 
 

@@ -102,9 +102,7 @@ def test_partition_drops_in_flight_data(simulation):
     assert simulation.host("n2").node.received["n1"] == b""
 
 
-def test_heal_reconnects_only_links_that_lost_data(
-    simulation,
-):
+def test_heal_reconnects_only_links_that_lost_data(simulation):
     simulation.partition(["n1"], ["n2", "n3"])
     exchange(simulation, "n1", "n2")
     for name in simulation.hosts:

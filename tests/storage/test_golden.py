@@ -15,12 +15,7 @@ from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch, StorageError
 from kvcore.storage.files import OsFileSystem
 from kvcore.storage.marker import MARKER, write_marker
-from kvcore.storage.records import (
-    encode_batch,
-    encode_file_header,
-    encode_oldest,
-    encode_record,
-)
+from kvcore.storage.records import encode_batch, encode_file_header, encode_oldest, encode_record
 from tests.support.stores import contents
 
 GOLDEN = Path(__file__).parent / "golden"

@@ -95,14 +95,7 @@ HEADERS = (
     b"\r\n\r\n",
 )
 LINES = (b"\r\n", b"\r\n", b"\r\n", b"\r\n", b"\n", b"\r", b"", b"\r\r\n", b" \r\n", b"\t\r\n")
-OTHERS = (
-    b"+OK",
-    b"-ERR 'x'",
-    b"INFO {}",
-    b"MSG a 1 2",
-    b"GET / HTTP/1.1",
-    b"\x16\x03\x01",
-)
+OTHERS = (b"+OK", b"-ERR 'x'", b"INFO {}", b"MSG a 1 2", b"GET / HTTP/1.1", b"\x16\x03\x01")
 
 
 class Generator:

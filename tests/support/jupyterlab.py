@@ -94,13 +94,6 @@ class Lab:
         self.start(code)
         return self.finish()
 
-    def wait_until_busy(self) -> None:
-        """Wait until the kernel's status is busy."""
-        self.page.wait_for_function(
-            """() => window.jupyterapp.shell.currentWidget
-                .sessionContext.session.kernel.status === 'busy'"""
-        )
-
     def errors(self) -> list[str]:
         """Return the error outputs of all cells."""
         return self.js(

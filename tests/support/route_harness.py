@@ -60,9 +60,8 @@ class RouteHarness:
         self.out: dict[int, bytes] = {}
         self.homes: dict[int, str] = {}  # the server of each connection
         self.closed: list[int] = []
-        self.unlinked: list[
-            tuple[str, str]
-        ] = []  # (server, peer) of each link that a server closed
+        # (server, peer) of each link that a server closed.
+        self.unlinked: list[tuple[str, str]] = []
         self.on_iteration: Callable[[str, Effects], None] = lambda _name, _effects: None
         self._tickets: dict[str, int] = {}
         self._conns = 0

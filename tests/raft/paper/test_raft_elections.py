@@ -90,9 +90,10 @@ def test_server_votes_once_per_term__s5_2(group):
     assert get_replies(group, "c", RequestVote("b", 2, 1, 1)) == [
         VoteReply("c", 2, is_granted=False)
     ]
+    # A retry after a lost reply.
     assert get_replies(group, "c", RequestVote("a", 2, 1, 1)) == [
         VoteReply("c", 2, is_granted=True)
-    ]  # a retry after a lost reply
+    ]
 
 
 def test_vote_survives_restart__s5_2(group):

@@ -18,7 +18,11 @@ def check(double, seeds):
     for seed in seeds:
         got = double(seed)
         if got != 2 * seed:
-            key = "squares" if got == seed * seed else "returns_none" if got is None else ""
+            key = ""
+            if got == seed * seed:
+                key = "squares"
+            elif got is None:
+                key = "returns_none"
             raise Rejected(
                 f"double({seed}) gave {short_repr(got)}",
                 f"{2 * seed}",
