@@ -2,28 +2,26 @@
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 
 from nats.js.errors import KeyNotFoundError, NoKeysError
 
 from kvcourse.exercises.lesson01_put_get.a_read_text import get_text_get_and_decode
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import edit_solution, wrong_answer
 
+edit = partial(edit_solution, "01a")
+DECODE = '.decode("utf-8", errors="backslashreplace")'
 
-@wrong_answer(hint="treats_empty_as_missing")
-async def get_text_decodes_none(kv, key):
-    try:
-        return (await kv.get(key)).value.decode("utf-8", errors="replace")
-    except KeyNotFoundError:
-        return None
-
-
-@wrong_answer(hint="treats_empty_as_missing")
-async def get_text_empty_is_none(kv, key):
-    try:
-        entry = await kv.get(key)
-    except KeyNotFoundError:
-        return None
-    return entry.value.decode("utf-8", errors="replace") if entry.value else None
+get_text_decodes_none = edit("treats_empty_as_missing", 'entry.value or b""', "entry.value")
+get_text_empty_is_none = edit("treats_empty_as_missing", DECODE, f"{DECODE} or None")
+get_text_missing_is_empty = edit("mishandles_missing_key", "return None", 'return ""')
+get_text_wrong_attribute = edit("error", "entry.value", "entry.data")
+get_text_returns_bytes = edit("value_not_decoded", DECODE, "")
+get_text_strips_whitespace = edit("strips_newline", DECODE, f"{DECODE}.strip()")
+get_text_latin_1 = edit("wrong_encoding", "utf-8", "latin-1")
+get_text_lone_surrogates = edit("mishandles_invalid_utf8", "backslashreplace", "surrogateescape")
+get_text_strict_decode = edit("mishandles_invalid_utf8", "backslashreplace", "strict")
+get_text_drops_bytes = edit("mishandles_invalid_utf8", "backslashreplace", "ignore")
 
 
 @wrong_answer(hint="")
@@ -31,44 +29,10 @@ async def get_text_returns_nothing(kv, key):
     await kv.status()
 
 
-@wrong_answer(hint="value_not_decoded")
-async def get_text_returns_bytes(kv, key):
-    try:
-        return (await kv.get(key)).value or b""
-    except KeyNotFoundError:
-        return None
-
-
-@wrong_answer(hint="strips_newline")
-async def get_text_strips_whitespace(kv, key):
-    try:
-        entry = await kv.get(key)
-    except KeyNotFoundError:
-        return None
-    return (entry.value or b"").decode("utf-8", errors="replace").strip()
-
-
 @wrong_answer(hint="mishandles_missing_key")
 async def get_text_raises_when_missing(kv, key):
     entry = await kv.get(key)
     return (entry.value or b"").decode("utf-8", errors="replace")
-
-
-@wrong_answer(hint="mishandles_missing_key")
-async def get_text_missing_is_empty(kv, key):
-    try:
-        entry = await kv.get(key)
-    except KeyNotFoundError:
-        return ""
-    return (entry.value or b"").decode("utf-8", errors="replace")
-
-
-@wrong_answer(hint="error")
-async def get_text_wrong_attribute(kv, key):
-    try:
-        return (await kv.get(key)).data.decode("utf-8", errors="replace")
-    except KeyNotFoundError:
-        return None
 
 
 _cache = {}
@@ -101,22 +65,6 @@ async def get_text_lists_all_keys(kv, key):
     return ((await kv.get(key)).value or b"").decode("utf-8", errors="replace")
 
 
-@wrong_answer(hint="wrong_encoding")
-async def get_text_latin_1(kv, key):
-    try:
-        return ((await kv.get(key)).value or b"").decode("latin-1")
-    except KeyNotFoundError:
-        return None
-
-
-@wrong_answer(hint="mishandles_invalid_utf8")
-async def get_text_lone_surrogates(kv, key):
-    try:
-        return ((await kv.get(key)).value or b"").decode("utf-8", errors="surrogateescape")
-    except KeyNotFoundError:
-        return None
-
-
 @wrong_answer(hint="swallows_errors")
 async def get_text_treats_timeout_as_missing_key(kv, key):
     try:
@@ -124,24 +72,6 @@ async def get_text_treats_timeout_as_missing_key(kv, key):
     except (KeyNotFoundError, TimeoutError):
         return None
     return (entry.value or b"").decode("utf-8", errors="replace")
-
-
-@wrong_answer(hint="mishandles_invalid_utf8")
-async def get_text_strict_decode(kv, key):
-    try:
-        entry = await kv.get(key)
-    except KeyNotFoundError:
-        return None
-    return (entry.value or b"").decode()
-
-
-@wrong_answer(hint="mishandles_invalid_utf8")
-async def get_text_drops_bytes(kv, key):
-    try:
-        entry = await kv.get(key)
-    except KeyNotFoundError:
-        return None
-    return (entry.value or b"").decode("utf-8", errors="ignore")
 
 
 @wrong_answer(hint="swallows_errors")
@@ -171,7 +101,7 @@ async def get_text_retries_forever(kv, key):
 @wrong_answer(hint="mishandles_invalid_utf8")
 async def get_text_stops_at_invalid_byte(kv, key):
     try:
-        return await get_text_strict_decode(kv, key)
+        return await get_text_strict_decode.value(kv, key)
     except UnicodeDecodeError as error:
         return error.object[: error.start].decode() + "?"
 
@@ -179,7 +109,7 @@ async def get_text_stops_at_invalid_byte(kv, key):
 @wrong_answer(hint="mishandles_invalid_utf8")
 async def get_text_falls_back_to_latin_1(kv, key):
     try:
-        return await get_text_strict_decode(kv, key)
+        return await get_text_strict_decode.value(kv, key)
     except UnicodeDecodeError as error:
         return error.object.decode("latin-1")
 

@@ -1,11 +1,37 @@
 """Wrong answers to exercise 08a."""
 
 from datetime import timedelta
+from functools import partial
 
 from nats.js.errors import KeyNotFoundError, NoKeysError
 
 from kvcourse.exercises.lesson08_history.a_value_at_time import UNKNOWABLE, as_of_walk_back
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import edit_solution, wrong_answer
+
+edit = partial(edit_solution, "08a")
+HISTORY_IS_FULL = "len(entries) == depth"
+STARTS_WITH_PURGE = 'entries[0].operation == "PURGE"'
+VALUE_OR_NONE = "None if entry.operation else entry.value"
+
+as_of_ignores_trimming = edit("overlooks_trimmed_history", "return UNKNOWABLE", "return None")
+as_of_assumes_history_limit_5 = edit("hard_coded_history", HISTORY_IS_FULL, "len(entries) >= 5")
+as_of_assumes_history_limit_64 = edit("hard_coded_history", HISTORY_IS_FULL, "len(entries) >= 64")
+as_of_assumes_history_limit_3 = edit("hard_coded_history", HISTORY_IS_FULL, "len(entries) >= 3")
+as_of_always_assumes_trimming = edit("assumes_trimmed_history", HISTORY_IS_FULL, "True")
+as_of_assumes_value_before_delete = edit(
+    "assumes_value_before_delete", STARTS_WITH_PURGE, "entries[0].operation"
+)
+as_of_purge_is_a_delete = edit("treats_purge_as_delete", STARTS_WITH_PURGE, "False")
+
+as_of_returns_tombstone_payload = edit("ignores_tombstone", VALUE_OR_NONE, "entry.value")
+as_of_empty_is_deleted = edit("treats_empty_as_deleted", VALUE_OR_NONE, "entry.value or None")
+as_of_returns_text = edit("wrong_return_type", "entry.value", "entry.value.decode()")
+as_of_falls_back_to_oldest_entry = edit(
+    "returns_later_entry", "entry.created <= t", "entry.created <= t or entry is entries[0]"
+)
+as_of_raises_for_missing_key = edit(
+    "mishandles_missing_key", "await read_history(kv, key)", "await kv.history(key)"
+)
 
 
 async def _read_history(kv, key):
@@ -19,9 +45,8 @@ def _get_value(entry):
     return None if entry.operation else entry.value
 
 
-async def _infer_initial_value(kv, entries, depth=None):
-    if depth is None:
-        depth = (await kv.status()).history
+async def _infer_initial_value(kv, entries):
+    depth = (await kv.status()).history
     lost = entries and (entries[0].operation == "PURGE" or len(entries) >= depth)
     return UNKNOWABLE if lost else None
 
@@ -44,63 +69,6 @@ async def as_of_current_value(kv, key, t):
         return None
 
 
-@wrong_answer(hint="returns_later_entry")
-async def as_of_falls_back_to_oldest_entry(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t] or entries[:1]
-    return _get_value(earlier[-1]) if earlier else None
-
-
-@wrong_answer(hint="overlooks_trimmed_history")
-async def as_of_ignores_trimming(kv, key, t):
-    earlier = [entry for entry in await _read_history(kv, key) if entry.created <= t]
-    return _get_value(earlier[-1]) if earlier else None
-
-
-async def _read_assuming_depth(kv, key, t, depth):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries, depth)
-
-
-@wrong_answer(hint="hard_coded_history")
-async def as_of_assumes_history_limit_5(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 5)
-
-
-@wrong_answer(hint="hard_coded_history")
-async def as_of_assumes_history_limit_64(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 64)
-
-
-@wrong_answer(hint="hard_coded_history")
-async def as_of_assumes_history_limit_3(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 3)
-
-
-@wrong_answer(hint="assumes_trimmed_history")
-async def as_of_always_assumes_trimming(kv, key, t):
-    return await _read_assuming_depth(kv, key, t, 1)
-
-
-@wrong_answer(hint="assumes_value_before_delete")
-async def as_of_assumes_value_before_delete(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    if not earlier and entries and entries[0].operation:
-        return UNKNOWABLE
-    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="treats_purge_as_delete")
-async def as_of_purge_is_a_delete(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    if earlier:
-        return _get_value(earlier[-1])
-    return UNKNOWABLE if len(entries) == (await kv.status()).history else None
-
-
 @wrong_answer(hint="needlessly_unknowable")
 async def as_of_gives_up_on_full_history(kv, key, t):
     entries = await _read_history(kv, key)
@@ -108,33 +76,6 @@ async def as_of_gives_up_on_full_history(kv, key, t):
     if await _infer_initial_value(kv, entries) or not earlier:
         return await _infer_initial_value(kv, entries)
     return _get_value(earlier[-1])
-
-
-@wrong_answer(hint="ignores_tombstone")
-async def as_of_returns_tombstone_payload(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return earlier[-1].value if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="treats_empty_as_deleted")
-async def as_of_empty_is_deleted(kv, key, t):
-    entries = await _read_history(kv, key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return earlier[-1].value or None if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="mishandles_missing_key")
-async def as_of_raises_for_missing_key(kv, key, t):
-    entries = await kv.history(key)
-    earlier = [entry for entry in entries if entry.created <= t]
-    return _get_value(earlier[-1]) if earlier else await _infer_initial_value(kv, entries)
-
-
-@wrong_answer(hint="wrong_return_type")
-async def as_of_returns_text(kv, key, t):
-    value = await _read_assuming_depth(kv, key, t, (await kv.status()).history)
-    return value.decode() if isinstance(value, bytes) else value
 
 
 @wrong_answer(hint="excludes_entry_at_t")

@@ -1,77 +1,25 @@
 """Wrong answers to exercise 18a."""
 
-import json
+from functools import partial
 
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import edit_solution
 
+edit = partial(edit_solution, "18a")
+REPLICAS = 'config["num_replicas"]'
+DISCARD = 'config["discard"]'
+RESULT = f"{REPLICAS}, {DISCARD}, 1 + healthy"
 
-def _parse_correctly(reply):
-    info = json.loads(reply)
-    followers = info.get("cluster", {}).get("replicas", [])
-    healthy = 1 + sum(peer["current"] and not peer.get("offline", False) for peer in followers)
-    return info["config"]["num_replicas"], info["config"]["discard"], healthy
-
-
-@wrong_answer(hint="assumes_replica_count")
-def replica_health_assumes_three_replicas(reply):
-    _, discard, healthy = _parse_correctly(reply)
-    return 3, discard, healthy
-
-
-@wrong_answer(hint="counts_listed_replicas")
-def replica_health_counts_listed_replicas(reply):
-    _, discard, healthy = _parse_correctly(reply)
-    return len(json.loads(reply).get("cluster", {}).get("replicas", [])), discard, healthy
-
-
-@wrong_answer(hint="assumes_discard_policy")
-def replica_health_assumes_discard_new(reply):
-    replicas, _, healthy = _parse_correctly(reply)
-    return replicas, "new", healthy
-
-
-@wrong_answer(hint="assumes_discard_policy")
-def replica_health_assumes_discard_old(reply):
-    replicas, _, healthy = _parse_correctly(reply)
-    return replicas, "old", healthy
-
-
-@wrong_answer(hint="counts_dead_replica")
-def replica_health_counts_dead_replicas(reply):
-    replicas, discard, _ = _parse_correctly(reply)
-    return replicas, discard, replicas
-
-
-def _count_with(reply, is_up):
-    info = json.loads(reply)
-    followers = info.get("cluster", {}).get("replicas", [])
-    return info["config"]["num_replicas"], info["config"]["discard"], 1 + sum(map(is_up, followers))
-
-
-@wrong_answer(hint="ignores_offline_flag")
-def replica_health_checks_only_current_flag(reply):
-    return _count_with(reply, lambda peer: peer["current"])
-
-
-@wrong_answer(hint="ignores_current_flag")
-def replica_health_checks_only_offline_flag(reply):
-    return _count_with(reply, lambda peer: not peer.get("offline"))
-
-
-@wrong_answer(hint="omits_leader")
-def replica_health_omits_leader(reply):
-    replicas, discard, healthy = _parse_correctly(reply)
-    return replicas, discard, healthy - 1
-
-
-@wrong_answer(hint="error")
-def replica_health_requires_cluster_field(reply):
-    info = json.loads(reply)
-    followers = info["cluster"]["replicas"]
-    healthy = 1 + sum(peer["current"] and not peer.get("offline", False) for peer in followers)
-    return info["config"]["num_replicas"], info["config"]["discard"], healthy
-
-
-@wrong_answer(hint="wrong_return_type")
-def replica_health_returns_list(reply):
-    return list(_parse_correctly(reply))
+replica_health_assumes_three_replicas = edit("assumes_replica_count", REPLICAS, "3")
+replica_health_counts_listed_replicas = edit("counts_listed_replicas", REPLICAS, "len(followers)")
+replica_health_assumes_discard_new = edit("assumes_discard_policy", DISCARD, '"new"')
+replica_health_assumes_discard_old = edit("assumes_discard_policy", DISCARD, '"old"')
+replica_health_counts_dead_replicas = edit("counts_dead_replica", "1 + healthy", REPLICAS)
+replica_health_checks_only_current_flag = edit(
+    "ignores_offline_flag", 'peer.get("offline", False)', "False"
+)
+replica_health_checks_only_offline_flag = edit("ignores_current_flag", 'peer["current"]', "True")
+replica_health_omits_leader = edit("omits_leader", "1 + healthy", "healthy")
+replica_health_requires_cluster_field = edit(
+    "error", 'info.get("cluster", {}).get("replicas", [])', 'info["cluster"]["replicas"]'
+)
+replica_health_returns_list = edit("wrong_return_type", RESULT, f"[{RESULT}]")
