@@ -20,7 +20,7 @@ def tolerates_returns_quorum_size(n):
 
 @wrong_answer(hint="rounds_half_up", part="tolerates")
 def tolerates_half_rounded_up(n):
-    return -(-n // 2)
+    return (n + 1) // 2
 
 
 replicas_default = WrongAnswer(

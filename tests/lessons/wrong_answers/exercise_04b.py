@@ -60,16 +60,15 @@ def can_grant_vote_keeps_old_vote(me, request):
 
 @wrong_answer(hint="ignores_log_length")
 def can_grant_vote_compared_as_text(me, request):
-    voter_log, candidate_log = (
-        f"{me.last_term}.{me.last_index}",
-        f"{request.last_term}.{request.last_index}",
-    )
+    voter_log = f"{me.last_term}.{me.last_index}"
+    candidate_log = f"{request.last_term}.{request.last_index}"
     return not _voted_for_another(me, request) and candidate_log >= voter_log
 
 
 @wrong_answer(hint="prefers_longer_log")
 def can_grant_vote_term_and_index_added(me, request):
-    voter_log, candidate_log = me.last_term + me.last_index, request.last_term + request.last_index
+    voter_log = me.last_term + me.last_index
+    candidate_log = request.last_term + request.last_index
     return not _voted_for_another(me, request) and candidate_log >= voter_log
 
 

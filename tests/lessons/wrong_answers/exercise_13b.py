@@ -20,16 +20,12 @@ report_without_a_proof = WrongAnswer(
     report_with_minimal_faults | {find_build("weak revision check"): "broken"},
     hint="invalid_fault_format",
 )
+THREE_LOST_DISKS = (
+    "new-disk any at 0.3 for 1 seed 1, "
+    "new-disk any at 0.31 for 1 seed 2, "
+    "new-disk any at 0.32 for 1 seed 4"
+)
 report_beyond_guarantees = WrongAnswer(
-    report_with_minimal_faults
-    | {
-        find_build("longer window"): (
-            0,
-            ", ".join(
-                f"new-disk any at {at} for 1 seed {seed}"
-                for at, seed in ((0.3, 1), (0.31, 2), (0.32, 4))
-            ),
-        )
-    },
+    report_with_minimal_faults | {find_build("longer window"): (0, THREE_LOST_DISKS)},
     hint="faults_beyond_guarantees",
 )
