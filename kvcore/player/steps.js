@@ -11,7 +11,7 @@ const ACTION_MS = 800;
 const RUN_MS = 85_000; // a longer run gets a faster pace
 // How often each pattern of events plays at reading speed, and whether a fault resets the count.
 const PACES = [{ times: 2, resets: true }, { times: 2 }, { times: 1 }, { times: 0 }];
-const QUICK_STEPS_COUNT = 3; // fast-forwarding fewer would only make the caption flicker
+const MIN_QUICK_STEPS = 3; // fast-forwarding fewer would only make the caption flicker
 const FAULTS = ["fault", "loss", "violation"];
 const SETBACKS = [...FAULTS, "gave up", "early commit", "minority commit", "refused VoteReply"];
 const NEVER_QUICK = [...FAULTS, "heal", "start", "election", "step-down", "rule"];
@@ -193,7 +193,7 @@ function setTimes(steps) {
     else stretches.push([step]);
   }
   for (const stretch of stretches) {
-    const summary = stretch.length >= QUICK_STEPS_COUNT ? summarize(stretch) : "";
+    const summary = stretch.length >= MIN_QUICK_STEPS ? summarize(stretch) : "";
     const share =
       Math.max(readingMs(summary), Math.min(3000, 100 * stretch.length)) / stretch.length;
     for (const step of stretch)
