@@ -162,23 +162,23 @@ class Effects(Struct):
     """The I/O that a driver must perform at the end of an event-loop iteration.
 
     Attributes:
-        writes: The bytes to send, by client connection.
-        closes: The client connections to close after writing.
-        batches: The writes for each engine ("file", "memory" or "rocksdb").
+        client_sends: The bytes to send, by client connection.
+        closes: The client connections to close after sending.
+        batches: The storage writes for each engine ("file", "memory" or "rocksdb").
         sync: A ticket that asks the driver to fsync every engine with unsynced writes and reply
             with `Synced`. Tickets ascend, and each covers all earlier ones.
-        peers: The bytes to send, by peer name.
-        unlinks: The peer links to close after writing, for example after an invalid frame.
+        peer_sends: The bytes to send, by peer name.
+        unlinks: The peer links to close after sending, for example after an invalid frame.
         must_sync: Whether to wait for this fsync under every policy. That also applies to later
             tickets issued before it completes.
         stalled: The connections not to read from until a later iteration omits them.
     """
 
-    writes: Mapping[int, bytes] = {}
+    client_sends: Mapping[int, bytes] = {}
     closes: tuple[int, ...] = ()
     batches: Mapping[str, Batch] = {}
     sync: int | None = None
-    peers: Mapping[str, bytes] = {}
+    peer_sends: Mapping[str, bytes] = {}
     unlinks: tuple[str, ...] = ()
     must_sync: bool = False
     stalled: tuple[int, ...] = ()

@@ -24,7 +24,7 @@ def urls(output: bytes) -> list[list[str]]:
 def _greeting(servers: RouteHarness, name: str) -> bytes:
     """Connect a client and return its handshake output."""
     output = []
-    servers.on_iteration = lambda _name, effects: output.extend(effects.writes.values())
+    servers.on_iteration = lambda _name, effects: output.extend(effects.client_sends.values())
     servers.client(name)
     servers.on_iteration = lambda _name, _effects: None
     return b"".join(output)

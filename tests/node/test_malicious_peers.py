@@ -71,7 +71,7 @@ def test_bad_frame_drops_link_and_its_state():
     victim = Victim()
     assert victim.is_dropped_by(INTEREST, b"\x00\x00\x00\x01\x09")
     assert victim.state() == victim.before
-    assert victim.iterate(PeerData("b", GOOD[2]), PeerData("b", HELLO)).writes == {}
+    assert victim.iterate(PeerData("b", GOOD[2]), PeerData("b", HELLO)).client_sends == {}
     victim.iterate(PeerClosed("b"))
     assert not victim.is_dropped_by(INTEREST)
 
@@ -132,7 +132,7 @@ def test_reconnect_in_same_iteration_keeps_new_link(end):
         PeerData("b", b"\xff" * 9), *end, PeerConnected("b"), PeerData("b", HELLO)
     )
     assert effects.unlinks == ()
-    assert effects.peers["b"].startswith(encode_frame(victim.node.routes.me))
+    assert effects.peer_sends["b"].startswith(encode_frame(victim.node.routes.me))
     assert victim.node.routes.names == ("b",)
 
 
@@ -140,7 +140,7 @@ def test_closed_link_is_not_closed_again_after_bad_frame():
     victim = Victim()
     victim.iterate(PeerConnected("b"), PeerData("b", HELLO))
     effects = victim.iterate(PeerData("b", b"\xff" * 9), PeerClosed("b"))
-    assert (effects.unlinks, dict(effects.peers)) == ((), {})
+    assert (effects.unlinks, dict(effects.peer_sends)) == ((), {})
 
 
 def test_routed_delivery_keeps_original_subject():
@@ -154,7 +154,7 @@ def test_routed_message_is_not_forwarded_again():
     victim = Victim()
     frame = encode_frame(RoutedMessage("x.y", "x.y", "", None, b"hi"))
     victim.is_dropped_by(INTEREST)
-    assert victim.iterate(PeerData("b", frame)).peers == {}
+    assert victim.iterate(PeerData("b", frame)).peer_sends == {}
 
 
 def test_clients_only_message_skips_internal_subscriptions():

@@ -224,7 +224,7 @@ def test_large_values_are_paced_to_avoid_slow_consumer(server):
     server.publish("$JS.API.CONSUMER.CREATE.KV_m", body)
     server.publish("$JS.API.DIRECT.GET.KV_m", b'{"multi_last":["$KV.m.>"]}')
     server.wait(0.001)
-    assert max(len(effects.writes.get(1, b"")) for effects in server.iterations) < 12_000_000
+    assert max(len(effects.client_sends.get(1, b"")) for effects in server.iterations) < 12_000_000
     output = server.take_output()
     assert b"Slow Consumer" not in output
     assert output.count(b"$JS.ACK") == 60

@@ -310,7 +310,7 @@ def test_interest_sync_is_batched_and_handles_concurrent_changes(monkeypatch):
         subscriber, b"UNSUB 94\r\nUNSUB 0\r\nSUB x.94 200\r\nSUB x.94 201\r\n", settle=False
     )
     sizes = []
-    servers.on_iteration = lambda name, effects: sizes.append(len(effects.peers.get("b", b"")))
+    servers.on_iteration = lambda name, effects: sizes.append(len(effects.peer_sends.get("b", b"")))
     servers.settle()
     assert max(sizes) < 40 * 10
     assert servers.unlinked == []
@@ -351,7 +351,7 @@ def test_peer_over_pending_limit_is_dropped(monkeypatch):
     servers.send_raw(publisher, b"PUB x 1000\r\n%b\r\n" % bytes(1000) * 4)
     assert servers.unlinked == []
     kept = []
-    servers.on_iteration = lambda name, effects: kept.append(len(effects.peers.get("b", b"")))
+    servers.on_iteration = lambda name, effects: kept.append(len(effects.peer_sends.get("b", b"")))
     servers.send_raw(publisher, b"PUB x 1000\r\n%b\r\n" % bytes(1000) * 40)
     assert servers.unlinked == [("a", "b")]
     assert max(kept) <= 5000

@@ -38,7 +38,7 @@ def test_fast_publishers_do_not_drop_peer_link(servers, monkeypatch):
     monkeypatch.setattr(limits, "PEER_BEHIND_BYTES", 10 * SIZE)
     monkeypatch.setattr(limits, "MAX_PEER_PENDING_BYTES", 20 * SIZE)
     sent: list[int] = []
-    servers.on_iteration = lambda _name, effects: sent.append(len(effects.peers.get("b", b"")))
+    servers.on_iteration = lambda _name, effects: sent.append(len(effects.peer_sends.get("b", b"")))
     publishers = [servers.client("a") for _ in range(50)]
     lines = [b"".join(message("far", at * 10 + n) for n in range(5)) for at in range(50)]
     servers.iterate("a", *map(ClientData, publishers, lines))

@@ -15,7 +15,7 @@ class EchoCore:
         self.events: list[Event] = []
         self.iterations: list[list[Event]] = []
         self.wake: Nanos | None = None
-        self._writes: dict[int, bytes] = {}
+        self._client_sends: dict[int, bytes] = {}
         self._closes: list[int] = []
         self._batch = Batch()
         self._waiting: list[tuple[int, int, bytes]] = []
@@ -27,17 +27,17 @@ class EchoCore:
         self.events.append(event)
         match event:
             case ClientData(conn, data) if data.strip() == b"bye":
-                self._writes[conn] = self._writes.get(conn, b"") + b"goodbye"
+                self._client_sends[conn] = self._client_sends.get(conn, b"") + b"goodbye"
                 self._closes.append(conn)
             case ClientData(conn, data) if data.startswith(b"now "):
-                self._writes[conn] = self._writes.get(conn, b"") + data[4:]
+                self._client_sends[conn] = self._client_sends.get(conn, b"") + data[4:]
             case ClientData(conn, data):
                 self._batch.writes.append((b"%d" % len(self.events), data))
                 self._waiting.append((self._ticket + 1, conn, data))
             case Synced(ticket):
                 for asked, conn, data in self._waiting:
                     if asked <= ticket:
-                        self._writes[conn] = self._writes.get(conn, b"") + data
+                        self._client_sends[conn] = self._client_sends.get(conn, b"") + data
                 self._waiting = [item for item in self._waiting if item[0] > ticket]
             case ClientConnected() | ClientClosed():
                 pass
@@ -51,11 +51,11 @@ class EchoCore:
         if batch:
             self._ticket += 1
             sync = self._ticket
-        writes, self._writes = self._writes, {}
+        client_sends, self._client_sends = self._client_sends, {}
         closes, self._closes = tuple(self._closes), []
         batches = {"file": batch} if batch else {}
         return Effects(
-            writes, closes, batches, sync, must_sync=self.must_sync, stalled=self.stalled
+            client_sends, closes, batches, sync, must_sync=self.must_sync, stalled=self.stalled
         )
 
     def deadline(self) -> Nanos | None:

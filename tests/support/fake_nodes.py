@@ -30,7 +30,7 @@ class EchoNode:
         self.config = config
         self.rest: dict[int, bytes] = {}
         self.subscribed: dict[tuple[int, str], str] = {}
-        self.writes: dict[int, bytes] = {}
+        self.client_sends: dict[int, bytes] = {}
 
     def handle(self, event: Event, _now: int) -> None:
         match event:
@@ -77,11 +77,11 @@ class EchoNode:
                 self.say(conn, head.encode() + payload + b"\r\n")
 
     def say(self, conn: int, data: bytes) -> None:
-        self.writes[conn] = self.writes.get(conn, b"") + data
+        self.client_sends[conn] = self.client_sends.get(conn, b"") + data
 
     def effects(self) -> Effects:
-        writes, self.writes = self.writes, {}
-        return Effects(writes=writes)
+        client_sends, self.client_sends = self.client_sends, {}
+        return Effects(client_sends=client_sends)
 
     def deadline(self) -> int | None:
         return None
@@ -112,7 +112,7 @@ class PeerNode:
     def effects(self) -> Effects:
         outgoing, self.outgoing = self.outgoing, {}
         unlinks, self.unlinks = self.unlinks, ()
-        return Effects(peers=outgoing, unlinks=unlinks)
+        return Effects(peer_sends=outgoing, unlinks=unlinks)
 
     def deadline(self) -> int | None:
         return None

@@ -44,7 +44,7 @@ class NodeHarness:
         effects = self.node.effects()
         for engine, batch in effects.batches.items():
             self.stores[engine].write(batch)
-        for conn, data in effects.writes.items():
+        for conn, data in effects.client_sends.items():
             self.out[conn] = self.out.get(conn, b"") + data
         if effects.sync is not None:
             self.tickets.append(effects.sync)

@@ -189,11 +189,11 @@ class RouteHarness:
             self.stores[name][engine].write(batch)
             if node.groups and any(value and needs_fsync(key) for key, value in batch.writes):
                 assert effects.must_sync, "with `--sync never`, a crash could take back a promise"
-        for conn, data in effects.writes.items():
+        for conn, data in effects.client_sends.items():
             self.out[conn] = self.out.get(conn, b"") + data
         if effects.sync is not None:
             self._tickets[name] = effects.sync
-        for peer, data in effects.peers.items():
+        for peer, data in effects.peer_sends.items():
             if (name, peer) in self.pipes:
                 self.pipes[name, peer] += data
         self.closed += effects.closes
