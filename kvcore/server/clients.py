@@ -26,7 +26,7 @@ class Clients:
         self._loop = loop
         self._on_event = on_event
         self._transports: dict[int, asyncio.Transport] = {}
-        self._addresses: dict[int, str] = {}
+        self._address_by_conn: dict[int, str] = {}
         self._grace_timers: dict[int, asyncio.TimerHandle] = {}  # sockets still flushing output
         self._partitioned: dict[int, asyncio.Transport] = {}
         self._partitioned_addresses: tuple[str, ...] = ()
@@ -49,7 +49,7 @@ class Clients:
         self._sockets += 1
         conn = self._last_conn
         peer = transport.get_extra_info("peername") or ("", 0)
-        self._addresses[conn] = f"{peer[0]}:{peer[1]}"
+        self._address_by_conn[conn] = f"{peer[0]}:{peer[1]}"
         if self._is_partitioned(conn):
             self._partitioned[conn] = transport
             return conn
@@ -78,7 +78,7 @@ class Clients:
     def on_client_closed(self, conn: int, reason: str) -> None:
         """Handle the closing of a client's socket by either side."""
         self._sockets -= 1
-        self._addresses.pop(conn, None)
+        self._address_by_conn.pop(conn, None)
         if (grace := self._grace_timers.pop(conn, None)) is not None:
             grace.cancel()
         if conn not in self._partitioned:  # otherwise reported when the partition heals
@@ -175,11 +175,11 @@ class Clients:
         self._partitioned_addresses = ()
         for conn, transport in healed.items():
             transport.abort()
-            if conn not in self._addresses:  # closed during the partition
+            if conn not in self._address_by_conn:  # closed during the partition
                 self._report_closed(conn, "Client Closed")
 
     def _is_partitioned(self, conn: int) -> bool:
         return (
             ALL_CLIENTS in self._partitioned_addresses
-            or self._addresses.get(conn, "") in self._partitioned_addresses
+            or self._address_by_conn.get(conn, "") in self._partitioned_addresses
         )

@@ -217,6 +217,7 @@ class MonitoringConnection(asyncio.Protocol):
         with self._monitoring.boundary:
             step()
             return
+        # Reached only if the error boundary reported and suppressed an exception.
         self._reject(HttpRequestError(500, INTERNAL_ERROR_TEXT))
 
     def _respond(self, head: bytes) -> None:

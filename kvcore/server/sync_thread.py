@@ -98,8 +98,7 @@ class SyncThread:
     def _retry_later(self, ticket: int, _duration: Nanos, _error_text: str) -> None:
         """Retry an fsync later, because the disk is full. Its acks wait until then."""
         self._busy = False
-        ticket, self._next_ticket = (
-            max(ticket, -1 if self._next_ticket is None else self._next_ticket),
-            None,
-        )
+        if self._next_ticket is not None:
+            ticket = max(ticket, self._next_ticket)
+            self._next_ticket = None
         self._loop.call_later(DISK_CHECK_INTERVAL_NS / SECOND_NS, self.request, ticket)

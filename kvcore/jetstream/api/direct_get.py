@@ -349,6 +349,7 @@ class DirectGets:
                 return [action]
             parts = self._boundary.guard(action.parts, partial(_build_internal_error, reply))
             return [replace(action, parts=parts)]
+        # Reached only if the error boundary reported and suppressed an exception.
         return [_build_internal_error(reply)]
 
     def handle(self, subject: str, reply: str, payload: bytes) -> list[Action]:

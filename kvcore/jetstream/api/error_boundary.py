@@ -24,7 +24,7 @@ _FATAL = (StorageError, OSError, CustomCodeError)
 
 
 class ErrorBoundary:
-    """A context manager that passes a read-only handler's exception to `report`.
+    """A context manager that suppresses a read-only handler's exception and passes it to `report`.
 
     Without `report`, it suppresses nothing, so that the simulator and tests can't overlook a bug.
     """
@@ -46,7 +46,7 @@ class ErrorBoundary:
         with self:
             yield from parts
             return
-        yield build_error()
+        yield build_error()  # `__exit__` suppressed an exception
 
 
 FAIL_FAST = ErrorBoundary()

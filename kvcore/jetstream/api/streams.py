@@ -264,7 +264,8 @@ def encode_subject_page(
         fit_count = bisect_right(list(accumulate(sizes)), byte_budget)
         if fit_count < len(page):
             end = 0  # the others are on the next page
-        page, byte_budget = page[:fit_count], byte_budget - sum(sizes)
+        page = page[:fit_count]
+        byte_budget -= sum(sizes)
         page_count += len(page)
         if page:
             chunks.append(write(dict(page))[1:-1])

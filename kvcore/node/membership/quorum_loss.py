@@ -62,7 +62,8 @@ class QuorumLoss:
     def run_due_work(self) -> None:
         """Report memory replicas that have stayed leaderless or recovered since the last check."""
         self._timers.set(self, self._clock.now + limits.LEADER_REPORT_INTERVAL_NS)
-        was_leaderless, self._leaderless = {**self._leaderless, **self._unreported_recoveries}, {}
+        was_leaderless = {**self._leaderless, **self._unreported_recoveries}
+        self._leaderless = {}
         self._unreported_recoveries.clear()
         for replica in self._replicas:
             gid = replica.group.gid

@@ -153,7 +153,10 @@ class StoredCluster:
     ) -> None:
         """Add the writes that make `server` a group's only member, if it has a replica."""
         hard, log = self._read_group(gid, engine)
-        if hard is None or (engine != MEMORY and (hard.is_recovering or not log)):
+        if hard is None:
+            return
+        lacks_log = hard.is_recovering or not log
+        if lacks_log and engine != MEMORY:  # a memory replica never has a log on disk
             return
         term, members = hard.term + 1, Members((server,))
         key, value = keys.hard_state(gid), encode_hard_state(HardState(term, "", members))

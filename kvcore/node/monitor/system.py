@@ -64,14 +64,14 @@ class SystemRequests:
         self._clock = clock
         self._broker = broker
         self._monitor = monitor
-        self._endpoints: dict[str, str] = {SERVER_PING: "statsz"}
+        self._endpoint_by_subject: dict[str, str] = {SERVER_PING: "statsz"}
         for name in _SERVER_ENDPOINTS:
             for target in ("PING", config.server_id):
-                self._endpoints[f"$SYS.REQ.SERVER.{target}.{name.upper()}"] = name
+                self._endpoint_by_subject[f"$SYS.REQ.SERVER.{target}.{name.upper()}"] = name
         for suffix, name in _ACCOUNT_ENDPOINTS.items():
             for target in ("PING", ACCOUNT):
-                self._endpoints[f"$SYS.REQ.ACCOUNT.{target}.{suffix}"] = name
-        for subject in self._endpoints:
+                self._endpoint_by_subject[f"$SYS.REQ.ACCOUNT.{target}.{suffix}"] = name
+        for subject in self._endpoint_by_subject:
             broker.subscribe(subject, self._on_request)
         broker.subscribe(USER_INFO, self._on_request, is_local=True)
 
@@ -81,7 +81,7 @@ class SystemRequests:
 
     def _answer(self, message: Publication) -> bytes | None:
         """Return the reply to a request, or None if its filters exclude this server."""
-        endpoint = self._endpoints.get(message.subject, "")
+        endpoint = self._endpoint_by_subject.get(message.subject, "")
         with self._boundary:
             if message.subject == USER_INFO:
                 user = _describe_user(message.source) if message.source is not None else {}
@@ -93,6 +93,7 @@ class SystemRequests:
                 return self._encode(endpoint, self._build_reply(endpoint, body))
             except MonitorQueryError as error:
                 return self._encode(endpoint, _describe_error(error.code, str(error)))
+        # Reached only if the error boundary reported and suppressed an exception.
         return self._encode(endpoint, _describe_error(500, INTERNAL_ERROR_TEXT))
 
     def _encode(self, endpoint: str, response: Document) -> bytes:

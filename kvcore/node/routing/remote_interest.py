@@ -85,7 +85,9 @@ class RemoteInterest:
             self._local_counts[key] = count
         else:
             del self._local_counts[key]
-        if count == is_added:  # the first subscriber was added, or the last was removed
+        is_first = is_added and count == 1
+        is_last = not is_added and count == 0
+        if is_first or is_last:
             self._announce(key, is_added=is_added)
         elif is_added and not (is_server or queue) and is_literal(subject):
             self._announce_another_subscriber(subject)

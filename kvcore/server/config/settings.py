@@ -171,7 +171,7 @@ def _apply_tls_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, 
     names = {"tls_cert": "cert_file", "tls_key": "key_file", "tls_ca": "ca_file"}
     names["tls_verify"] = "verify"
     overrides = {names[key]: flag_values.pop(key) for key in names if key in flag_values}
-    is_enabled = flag_values.pop("tls", None)
+    is_enabled = flag_values.pop("tls", None)  # None if the flag was not given
     if is_enabled is False:
         values["tls"] = None
     elif is_enabled or overrides:
