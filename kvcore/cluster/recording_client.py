@@ -50,7 +50,9 @@ class OperationRow(Struct, kw_only=True):
 
     def finish(self, end: float, reply: KeyReply) -> None:
         """Record the result. As in nats-py, a get that finds a tombstone fails."""
-        self.end, self.latency, self.revision = end, end - self.start, reply.revision
+        self.end = end
+        self.latency = end - self.start
+        self.revision = reply.revision
         result = KEY_NOT_FOUND if reply.is_tombstone else reply
         self.outcome, self.error = result.outcome, result.error
         if result.value is not None:

@@ -35,10 +35,11 @@ def patch_clocks(router: CallRouter) -> None:
         return
 
     def read_for_caller() -> Nanos:
-        is_application = find_router(sys._getframe(1))  # noqa: SLF001
+        is_application = find_router(sys._getframe(1)) is not None  # noqa: SLF001
         return read_ns() if is_application else time_machine.escape_hatch.time.time_ns()
 
-    # Travel affects the whole process, so it starts at the real time and chooses per call.
+    # Travel affects the whole process, so it starts at the real time. Each clock read then
+    # returns virtual time to application code, and real time to any other caller.
     traveler = router.enter_context(time_machine.travel(time.time()))
     traveler.time_ns = read_for_caller  # type: ignore[method-assign]
 

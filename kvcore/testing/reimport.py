@@ -130,7 +130,8 @@ class _PackageCopies:
             ]
         outgoing = {name: sys.modules.pop(name) for name in self._names if name in sys.modules}
         sys.modules.update(self._modules)
-        self._names, self._modules = list(self._modules), outgoing
+        self._names = list(self._modules)
+        self._modules = outgoing
         self._module_count = len(sys.modules)
         for index, (binding, value) in enumerate(self._values):
             self._values[index] = (binding, binding.read())

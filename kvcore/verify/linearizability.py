@@ -335,13 +335,13 @@ class _RevisionTimes:
     def __init__(self, operations: Sequence[Operation]) -> None:
         completed = [op for op in operations if op.result == "ok" and _proven_revision(op)]
         completed.sort(key=_proven_revision, reverse=True)
-        self._keys: dict[int, str] = {}
+        self._key_by_revision: dict[int, str] = {}
         self._revisions: list[int] = []  # negated, because bisect needs ascending order
         self._since: list[Nanos] = []
         earliest = _NEVER
         for op in completed:
             earliest = min(earliest, _end_time(op))
-            self._keys.setdefault(_proven_revision(op), op.key)
+            self._key_by_revision.setdefault(_proven_revision(op), op.key)
             self._revisions.append(-_proven_revision(op))
             self._since.append(earliest)
         self._accounted_for = {
@@ -350,7 +350,7 @@ class _RevisionTimes:
 
     def since(self, key: str, revision: int) -> Nanos:
         """Return when the revision was first known to exist, or -1 if another key has it."""
-        if self._keys.get(revision, key) != key:
+        if self._key_by_revision.get(revision, key) != key:
             return -1
         return self._since[bisect_right(self._revisions, -revision) - 1]
 

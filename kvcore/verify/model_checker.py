@@ -516,9 +516,9 @@ class ModelChecker:
 
     def _send_chunks(self, raft: Raft, ready: Ready, before: State) -> None:
         """Supply the latest chunk again or the next one, or else start over, like a real host."""
-        latest = {(each.name, each.sending.last, each.sending.offset) for each in before.progress}
+        sent = {(each.name, each.sending.last, each.sending.offset) for each in before.progress}
         for peer, last, at in ready.chunk_requests:
-            is_available = last and latest & {(peer, last, at), (peer, last, at - 1)}
+            is_available = last > 0 and ((peer, last, at) in sent or (peer, last, at - 1) in sent)
             index, offset = (last, at) if is_available else (raft.state.delivered, 0)
             is_done = offset + 1 == self._driver.chunks
             raft.send_snapshot(peer, index, offset, b"x", is_done=is_done)

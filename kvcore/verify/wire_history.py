@@ -127,7 +127,7 @@ class _BucketTraffic:
         for purge, options in self._purges:
             subjects = options.get("filter") or ">"
             is_earlier = purge.received is not None and purge.received < write.sent
-            is_kept = options.get("keep") and subjects == write.subject
+            is_kept = bool(options.get("keep")) and subjects == write.subject
             if not (is_earlier or is_kept) and matches(subjects, write.subject):
                 times.append(purge.sent)
         return min(times, default=None)

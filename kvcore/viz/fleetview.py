@@ -66,7 +66,9 @@ def fleet_view(
     `events` maps times to labels. `faults` maps labels to (start, end). `crashes` maps services to
     the time when their watcher crashed. Times are in seconds.
     """
-    event_labels, fault_spans, crashes = dict(events or {}), dict(faults or {}), crashes or {}
+    event_labels = dict(events or {})
+    fault_spans = dict(faults or {})
+    crashes = crashes or {}
     scale = (WIDTH - _LEFT - _NAME_WIDTH - _RIGHT) / (until or 1)
     versions = _assign_version_styles(runs)
     canvas = Canvas()

@@ -118,7 +118,7 @@ def _draw_card(
         canvas.rect(x, y, _CARD_WIDTH, card_height, f"{role}-edge{dotted}", stroke_width="2")
     name = "big follower struck" if server.down else "big"
     canvas.text(x + 14, y + 26, shortened(server.name, 150, name), name)
-    has_term = server.term and server.role not in ("unknown", "no replica")
+    has_term = bool(server.term) and server.role not in ("unknown", "no replica")
     term = "" if not has_term else f" · term {server.term}"
     canvas.text(x + 14, y + 46, f"{server.state}{term}", f"bold {role}")
     for row, (label, value) in enumerate(server.facts):

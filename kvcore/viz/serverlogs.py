@@ -393,7 +393,8 @@ class _Row(FrozenStruct):
         ink = "lost" if cause == "missing" else "ground"
         style = f"small bold {ink}"
         if width(cause, style) > span - 4:
-            cause, style = cause.rsplit(maxsplit=1)[-1], f"small {ink}"
+            cause = cause.rsplit(maxsplit=1)[-1]
+            style = f"small {ink}"
         middle = (left + right) / 2
         canvas.text(middle, y + 16, _format_range(indexes), f"small {ink}", text_anchor="middle")
         canvas.text(middle, y + 32, cause, style, text_anchor="middle")

@@ -133,7 +133,9 @@ class SpaceTimeCanvas(Struct):
 
     def draw_mark(self, server: str, at: float, label: str, *, is_loss: bool) -> None:
         """Draw a labeled dot on a server's lane."""
-        y, x, ink = self.heights[server], self.x(at), "lost" if is_loss else "ink"
+        y = self.heights[server]
+        x = self.x(at)
+        ink = "lost" if is_loss else "ink"
         self.canvas.circle(x, y, 5, ink)
         self.canvas.line(x, y - 15, x, y, "ink-edge")  # visible even if a bar covers the dot
         anchors = [(x, y + offset) for offset in (-9, 17, -22, 30)]

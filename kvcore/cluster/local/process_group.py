@@ -37,7 +37,7 @@ class ProcessGroup:
         flags: Sequence[str],
         credentials: Credentials,
         *,
-        first_port: int = -1,
+        first_port: int = -1,  # -1 picks free ports
         make: Callable[..., ServerProcess] = ServerProcess,
     ) -> None:
         check_flags(flags)

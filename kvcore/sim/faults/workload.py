@@ -24,7 +24,7 @@ import nats.js.errors
 from nats.aio.client import Client
 from nats.js.kv import KeyValue
 
-from kvcore.limits import Nanos
+from kvcore.limits import SECOND_NS, Nanos
 from kvcore.sim.faults.nemesis import Fault
 from kvcore.sim.faults.operations import BucketEntry, History, OperationKind, Watch
 from kvcore.structs import FrozenStruct
@@ -143,7 +143,7 @@ class Workload:
 
     async def wait_for_watchers(self, log: Sequence[BucketEntry], max_seconds: float) -> None:
         """Wait up to `max_seconds` for every watcher to receive its last entry of the log."""
-        deadline = self.now() + round(max_seconds * 1e9)
+        deadline = self.now() + round(max_seconds * SECOND_NS)
         for watch in self.history.watches:
             last = watch.select(log)[-1:]
             while last and watch.seen[-1:] != last and self.now() < deadline:  # noqa: ASYNC110

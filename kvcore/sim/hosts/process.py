@@ -277,7 +277,9 @@ class SimulatedProcess:
             needs_sync = self._runner.run_at_shutdown(effects)
             if not needs_sync or self._flush():
                 self._confirm_sync(self._runner.last_ticket)
-        elif (ticket := self._runner.run(effects)) is not None:
+            return
+        ticket = self._runner.run(effects)
+        if ticket is not None:
             self._loop.call_soon(self._confirm_sync, ticket)
 
     def stop_after_effects(self, count: int, stop: Callable[[], None]) -> None:

@@ -230,7 +230,7 @@ class VirtualLoop(asyncio.base_events.BaseEventLoop):
         return self._iteration_start.is_past(seconds, Moment.now())
 
     @property
-    def awaits_idle(self) -> bool:
+    def has_idle_action(self) -> bool:
         """Whether an action registered with `when_idle` is still pending."""
         return self._idle_action is not None
 

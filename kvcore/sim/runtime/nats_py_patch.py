@@ -44,7 +44,8 @@ class _Datetime(dt.datetime):
         loop = get_virtual_loop()
         if loop is None:
             return dt.datetime.now(tz)
-        return dt.datetime.fromtimestamp(loop.now // 1000 / 1_000_000, tz)
+        microseconds = loop.now // limits.MICROSECOND_NS
+        return dt.datetime.fromtimestamp(microseconds / 1_000_000, tz)
 
 
 class _DatetimeModule:

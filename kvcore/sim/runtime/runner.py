@@ -112,14 +112,17 @@ def run_task(
                     value: T = loop.run_until_complete(main)
                 except asyncio.CancelledError:
                     break
-                except (SimulationStalled, KeyboardInterrupt) as error:
-                    if main.done() and isinstance(error, KeyboardInterrupt):
+                except KeyboardInterrupt as interrupt:
+                    if main.done():
                         raise  # raised inside the coroutine itself
+                    cancel(interrupt)
+                except SimulationStalled as stall:
                     if main.done():
                         return main.result()  # it finished before it could be canceled
-                    cancel(error)
+                    cancel(stall)
                 else:
-                    if isinstance(reason, KeyboardInterrupt) and on_cancel is None:
+                    is_reported = on_cancel is not None
+                    if isinstance(reason, KeyboardInterrupt) and not is_reported:
                         break  # the cancellation came too late, or was ignored
                     return value
     finally:
@@ -191,24 +194,26 @@ def handle_sigint(handler: Callable[[int, FrameType | None], object]) -> Iterato
 def _handle_interrupts(
     loop: VirtualLoop, cancel: Callable[[BaseException], None]
 ) -> Iterator[None]:
+    """Turn the first SIGINT into a call of `cancel`, unless the loop is blocked."""
     is_interrupted = is_finished = False
 
     def interrupt_if_blocked() -> None:
-        if is_finished or not loop.awaits_idle:
+        """Interrupt again if the cancellation is still pending because the loop is blocked."""
+        if is_finished or not loop.has_idle_action:
             return
         if loop.is_busy(_BUSY_SECONDS):
             interrupt_main_thread()
         else:
-            schedule_check()
+            start_watchdog()
 
-    def schedule_check() -> None:
+    def start_watchdog() -> None:
         if sys.platform == "emscripten":
             return  # no threads in a browser, where the interrupt is repeated anyway
         timer = threading.Timer(2 * _BUSY_SECONDS, interrupt_if_blocked)
         timer.daemon = True
         timer.start()
 
-    def interrupt(_signal: int, _frame: FrameType | None) -> None:
+    def cancel_or_raise(_signal: int, _frame: FrameType | None) -> None:
         __tracebackhide__ = True  # show only the user's line
         nonlocal is_interrupted
         is_other_loop = asyncio._get_running_loop() not in (loop, None)  # noqa: SLF001
@@ -216,9 +221,9 @@ def _handle_interrupts(
             raise KeyboardInterrupt
         is_interrupted = True
         cancel(KeyboardInterrupt())
-        schedule_check()
+        start_watchdog()
 
-    with handle_sigint(interrupt):
+    with handle_sigint(cancel_or_raise):
         try:
             yield
         finally:

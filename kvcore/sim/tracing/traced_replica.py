@@ -103,4 +103,6 @@ class TracedReplica(Struct):
     def _end_log_at(self, last: int) -> None:
         removed = [index for index in range(last + 1, self.last + 1) if index in self.log]
         self.truncated += [(index, self.log.pop(index)) for index in removed]
-        self.last, self.commit, self.synced = last, min(self.commit, last), min(self.synced, last)
+        self.last = last
+        self.commit = min(self.commit, last)
+        self.synced = min(self.synced, last)
