@@ -91,7 +91,9 @@ def make_pause_logger() -> Callable[[str, object], None]:
         nonlocal started, longest
         if phase == "start":
             started = time.thread_time_ns()
-        elif (pause := time.thread_time_ns() - started) > longest:
+            return
+        pause = time.thread_time_ns() - started
+        if pause > longest:
             longest = pause
             print(f"pause {pause}", file=sys.stderr)
 

@@ -2,7 +2,6 @@
 
 import os
 import re
-import socket
 import subprocess
 import sys
 from contextlib import suppress
@@ -10,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kvcore.cluster.programs import free_ports
 from tests.support.chromium import EXTEND_WIDGET_TIMEOUT, FLAGS
 from tests.support.jupyterlab import Lab
 from tests.support.require import find, require
@@ -19,12 +19,6 @@ ROOT = Path(__file__).parents[2]
 SCREENSHOTS = Path(os.environ.get("KVCORE_SCREENSHOTS", ROOT / ".pytest_cache" / "screenshots"))
 EXPOSE = "--expose-app-in-browser"  # exposes window.jupyterapp to the tests
 _SHOWN_CHARACTERS = 3_000
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 @pytest.fixture(scope="session")
@@ -39,7 +33,7 @@ def jupyter(tmp_path_factory):
     """Start JupyterLab on a copy of the course, and yield its base URL and token."""
     home = tmp_path_factory.mktemp("browser")
     command = [sys.executable, "-m", "kvcore.cli.main", "lab", "work"]
-    port = free_port()
+    (port,) = free_ports(1)
     env = dict(os.environ)
     for name in ("CONFIG_DIR", "RUNTIME_DIR"):
         env[f"JUPYTER_{name}"] = str(home / name)

@@ -1,5 +1,6 @@
 """Every step of every lesson's player agrees with the lessons, and can be read."""
 
+import math
 import re
 from itertools import groupby, pairwise
 
@@ -86,7 +87,7 @@ def list_arrivals(steps, kind, receiver, at):
         for event in step["events"]
         if (event["kind"], event.get("to")) == (kind, receiver)
         and not (event.get("lost") or event.get("lostAt"))
-        and event.get("until", at + 1) <= at
+        and event.get("until", math.inf) <= at
     ]
 
 

@@ -105,7 +105,9 @@ FIND_MISMATCHES = """text => {
 
 @pytest.mark.parametrize("servers", [1, 3, 5])
 def test_page_state_matches_python_after_every_event_of_a_fault_run(page, observed_runs, servers):
-    run, state, states = observed_runs[servers], {}, []
+    run = observed_runs[servers]
+    state = {}
+    states = []
     for count, event in enumerate(run.recording.events, 1):
         if event.change:
             apply(state, event.change)

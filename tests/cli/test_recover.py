@@ -139,7 +139,9 @@ def serve(stores):
 @pytest.mark.slow
 @pytest.mark.parametrize("engine", ["file", "rocksdb"])
 def test_store_salvaged_after_any_damage_serves_what_is_left(tmp_path, capsys, engine):
-    intact, rng, kept = tmp_path / "intact", Random(1), []
+    intact = tmp_path / "intact"
+    rng = Random(1)
+    kept = []
     with ExitStack() as stack:
         stores = {"file": AppendFile(OsFileSystem(intact), 2 * TINY_FLOOR_BYTES)}
         if engine == "rocksdb":

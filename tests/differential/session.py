@@ -346,8 +346,10 @@ class Session:
         subject = f"$JS.API.CONSUMER.MSG.NEXT.{self.stream}.{name}"
         await self.nc.publish(subject, body, reply=inbox)
         found: list[Msg] = []
-        while len(found) < batch and not (found and "Status" in (found[-1].headers or {})):
+        while len(found) < batch:
             found.append(await sub.next_msg(CALL_S))
+            if "Status" in (found[-1].headers or {}):  # the server has ended the pull
+                break
         await sub.unsubscribe()
         self.pulled += [message for message in found if message.reply.startswith("$JS.ACK")]
         return [describe_message(message) for message in found]

@@ -187,7 +187,7 @@ def test_server_failures_lose_no_acked_write(
     tmp_path: Path, inject_fault: InjectFault, engine: str, count: int
 ) -> None:
     runner = run_rounds(tmp_path, engine, inject_fault, count=count)
-    assert runner.model.acked >= count * ACKS
+    assert runner.model.ack_count >= count * ACKS
     assert runner.load.refused > 0, "no compare-and-set was ever refused"
 
 

@@ -22,7 +22,7 @@ class Writer:
     def __init__(self, servers: ConfiguredCluster) -> None:
         self.acked: dict[str, int] = {}
         self._servers = servers
-        self._is_over = threading.Event()
+        self._stop_event = threading.Event()
         self._thread = threading.Thread(target=self._write, daemon=True)
 
     def __enter__(self) -> Self:
@@ -30,7 +30,7 @@ class Writer:
         return self
 
     def __exit__(self, *_error: object) -> None:
-        self._is_over.set()
+        self._stop_event.set()
         self._thread.join(HANG_S)
 
     def wait_for_progress(self) -> None:
@@ -40,7 +40,7 @@ class Writer:
 
     def _write(self) -> None:
         number = 0
-        while not self._is_over.is_set():
+        while not self._stop_event.is_set():
             number += 1
             key = f"$KV.b.k{number}"
             answer = self._servers.ask("n5", key, b"%d" % number, prefix="", within=2.0) or {}

@@ -22,7 +22,7 @@ def test_sigkill_loses_no_acked_write_and_restores_no_deleted_data(
     tmp_path: Path, kills: int
 ) -> None:
     model = kill_and_check("kvcore", tmp_path / "store", kills)
-    assert model.gone, "no value ever expired"
+    assert model.expired_keys, "no value ever expired"
 
 
 @pytest.mark.parametrize("kills", [2, pytest.param(50, marks=pytest.mark.soak)])

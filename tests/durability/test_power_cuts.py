@@ -28,7 +28,10 @@ def cut_and_check(tmp_path: Path, engine: str, *flags: str, cuts: int) -> tuple[
     """Cut power under load. Return the final model and the total number of truncated bytes."""
     if engine == "rocksdb":
         require("rocksdb")
-    store, report, rng, lost = tmp_path / "store", tmp_path / "synced", Random(engine), [0]
+    store = tmp_path / "store"
+    report = tmp_path / "synced"
+    rng = Random(engine)
+    lost = [0]
 
     def cut(server: ServerUnderTest) -> None:
         server.kill()

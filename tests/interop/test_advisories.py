@@ -7,14 +7,13 @@ one action is unspecified.
 import asyncio
 import subprocess
 import threading
-from functools import cache
+from functools import cache, partial
 
 import nats
 import pytest
 
-from kvcore.sim.simulation import Simulation
 from tests.interop.advisory_cases import ADVISORY_CASES
-from tests.support.call_records import Allowed, Fact, compare, record, unused
+from tests.support.call_records import Allowed, Fact, compare, record, record_on, unused
 from tests.support.require import program, require
 from tests.support.servers import running
 from tests.support.wait import eventually
@@ -39,18 +38,7 @@ ALLOWED = (
 @cache
 def record_facts(kind: str, case: str) -> tuple[Fact, ...]:
     """Run one case on a server of this kind, and return the recorded facts."""
-    cases = {case: ADVISORY_CASES[case]}
-    if kind == "simulator":
-        with Simulation(seed=1, names=["interop"]) as simulation:
-            return tuple(
-                simulation.run(record(lambda: simulation.connect(allow_reconnect=False), cases))
-            )
-    with running(kind) as server:
-
-        async def connect() -> nats.NATS:
-            return await nats.connect(server.url, allow_reconnect=False)
-
-        return tuple(asyncio.run(record(connect, cases)))
+    return record_on(kind, partial(record, cases={case: ADVISORY_CASES[case]}))
 
 
 @pytest.mark.parametrize("server", ["kvcore", pytest.param("simulator", marks=pytest.mark.soak)])

@@ -5,15 +5,14 @@ except for the fields in `ALLOWED`.
 """
 
 import asyncio
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 import nats
 import pytest
 
-from kvcore.sim.simulation import Simulation
 from tests.interop.consumer_cases import CONSUMER_CASES, RESTART_CASES
-from tests.support.call_records import Allowed, Fact, compare, record, unused
+from tests.support.call_records import Allowed, Fact, compare, record, record_on, unused
 from tests.support.require import require
 from tests.support.servers import running
 
@@ -36,18 +35,7 @@ ALLOWED = (
 @cache
 def record_facts(kind: str, case: str) -> tuple[Fact, ...]:
     """Run one case on a server of this kind, and return the recorded facts."""
-    cases = {case: CONSUMER_CASES[case]}
-    if kind == "simulator":
-        with Simulation(seed=1, names=["interop"]) as simulation:
-            return tuple(
-                simulation.run(record(lambda: simulation.connect(allow_reconnect=False), cases))
-            )
-    with running(kind) as server:
-
-        async def connect() -> nats.NATS:
-            return await nats.connect(server.url, allow_reconnect=False)
-
-        return tuple(asyncio.run(record(connect, cases)))
+    return record_on(kind, partial(record, cases={case: CONSUMER_CASES[case]}))
 
 
 @pytest.mark.parametrize("server", ["kvcore", pytest.param("simulator", marks=pytest.mark.soak)])

@@ -4,18 +4,15 @@ Values, revisions, operations, exceptions with their codes and texts must be the
 may differ is listed in `ALLOWED`; an entry that covers nothing fails.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from functools import cache
 
 import nats
 import pytest
 
-from kvcore.sim.simulation import Simulation
 from tests.interop.nats_py_cases import CASES, LAST_CASES
-from tests.support.call_records import Allowed, Case, Fact, compare, record, unused
+from tests.support.call_records import Allowed, Case, Fact, compare, record, record_on, unused
 from tests.support.require import require
-from tests.support.servers import running
 
 pytestmark = pytest.mark.nats
 
@@ -55,17 +52,7 @@ async def _in_order(connect: Callable[[], Awaitable[nats.NATS]]) -> list[Fact]:
 @cache
 def record_facts(kind: str) -> tuple[Fact, ...]:
     """Run all cases on a server of this kind, and return the recorded facts."""
-    if kind == "simulator":
-        with Simulation(seed=1, names=["interop"]) as simulation:
-            return tuple(
-                simulation.run(_in_order(lambda: simulation.connect(allow_reconnect=False)))
-            )
-    with running(kind) as server:
-
-        async def connect() -> nats.NATS:
-            return await nats.connect(server.url, allow_reconnect=False)
-
-        return tuple(asyncio.run(_in_order(connect)))
+    return record_on(kind, _in_order)
 
 
 def _of(facts: tuple[Fact, ...], case: str) -> list[Fact]:

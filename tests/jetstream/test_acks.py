@@ -178,7 +178,11 @@ def test_removed_message_needs_no_ack(api):
 @pytest.mark.parametrize("deliver", ["", "push"])
 @pytest.mark.parametrize(
     "command",
-    [DeleteMessage(1, no_erase=False, reply="", time=0), Purge("$KV.t.a", 0, 0, "", 0), Expire(0)],
+    [
+        DeleteMessage(1, no_erase=False, reply="", time=0),
+        Purge(filter="$KV.t.a", keep=0, seq=0, reply="", time=0),
+        Expire(0),
+    ],
 )
 def test_removed_message_frees_ack_pending_slot(api, deliver, command):
     api.make("KV_t", max_msgs_per_subject=-1, allow_msg_ttl=True)

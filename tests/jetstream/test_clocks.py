@@ -41,8 +41,8 @@ def test_delayed_command_does_not_rewind_stream_time(clock):
     here.follow(START)
     clock.now += HOUR_NS
     here.follow(START + SECOND_NS)
-    is_off_by = clock.now - here.now(START)
-    assert 0 <= is_off_by <= HOUR_NS // 1000
+    lag = clock.now - here.now(START)
+    assert 0 <= lag <= HOUR_NS // 1000  # the estimate allows for a drift of 0.1%
 
 
 def test_replica_whose_clock_runs_too_fast_follows_the_leader(clock):

@@ -177,7 +177,10 @@ def test_overwritten_value_leaves_the_snapshot_and_the_new_one_joins_it():
 
 @pytest.mark.parametrize(
     "command",
-    [DeleteMessage(2, no_erase=False, reply="", time=0), Purge("$KV.b.b", 0, 0, "", 0)],
+    [
+        DeleteMessage(2, no_erase=False, reply="", time=0),
+        Purge(filter="$KV.b.b", keep=0, seq=0, reply="", time=0),
+    ],
 )
 def test_removal_reduces_pending_count_immediately(api, command):
     put_keys(api, "a", "b", "c")
@@ -302,14 +305,15 @@ def flow_requests(deliveries) -> list[str]:
 
 
 def test_flow_control_requests_at_half_window_and_stalls_at_full_window(api):
-    start_large_watch(api)
+    value_bytes = 100_000
+    start_large_watch(api, size=value_bytes)
     out = api.poll()
     (request,) = flow_requests(out)
     assert request.startswith("$JS.FC.KV_b.c1.")
     assert len(request.split(".")[-1]) == 4
     at = [one.reply for one in out].index(request)
-    assert at == limits.FLOW_WINDOW_FIRST_BYTES // 2 // 100_000 + 1
-    assert len(out) - 1 == limits.FLOW_WINDOW_FIRST_BYTES // 100_000 + 1
+    assert at == limits.FLOW_WINDOW_FIRST_BYTES // 2 // value_bytes + 1
+    assert len(out) - 1 == limits.FLOW_WINDOW_FIRST_BYTES // value_bytes + 1
     assert api.poll() == []
     assert out[at].header == b"NATS/1.0 100 FlowControl Request\r\n\r\n"
 

@@ -60,10 +60,10 @@ def test_detects_state_that_is_not_persisted(forgotten, monkeypatch):
     method = getattr(Stream, forgotten)
 
     def unwritten(stream, *arguments):
-        written, stream._records = stream._records, Overlay(MemoryStorage())
-        recent, stream._recent_ids._records = stream._recent_ids._records, stream._records
+        originals = stream._records, stream._recent_ids._records
+        stream._records = stream._recent_ids._records = Overlay(MemoryStorage())
         method(stream, *arguments)
-        stream._records, stream._recent_ids._records = written, recent
+        stream._records, stream._recent_ids._records = originals
 
     monkeypatch.setattr(Stream, forgotten, unwritten)
     assert not all(map(replicas_agree, range(10)))

@@ -2,19 +2,9 @@
 
 import json
 
-import pytest
-
 from kvcore import limits
 from kvcore.jetstream import advisories
-from tests.support.node_harness import NodeHarness, bucket_config
-
-
-@pytest.fixture
-def server():
-    driver = NodeHarness()
-    driver.sync()
-    driver.client()
-    return driver
+from tests.support.node_harness import bucket_config
 
 
 def listen(server, conn=2, pattern="$JS.EVENT.>"):

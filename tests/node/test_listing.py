@@ -156,7 +156,9 @@ def test_watch_interest_is_matched_per_iteration_not_per_message(large_bucket, m
 
 @pytest.mark.parametrize("asked", [{"filter": "$KV.b.many.>"}, {}, {"filter": "$KV.*.many.>"}])
 def test_purge_takes_keys_out_of_the_index_in_one_pass(monkeypatch, asked):
-    server, one_by_one, remove = server_with_keys(3_000), [], SortedKeys.remove
+    server = server_with_keys(3_000)
+    one_by_one = []
+    remove = SortedKeys.remove
 
     def counted(self, key):
         one_by_one.append(key)
@@ -348,7 +350,9 @@ def test_subject_page_size_is_bounded(monkeypatch, step):
 @pytest.mark.parametrize("storage", ["memory", "file"])
 def test_mass_expiry_runs_in_batches(storage):
     server = server_with_keys(3_500, storage=storage, max_age=10 * SECOND_NS)
-    stream, gone, run_iteration = server.node.streams["KV_b"], [], server.iterate
+    stream = server.node.streams["KV_b"]
+    gone = []
+    run_iteration = server.iterate
 
     def counted(*events):
         before = len(stream.messages)

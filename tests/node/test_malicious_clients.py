@@ -9,14 +9,6 @@ from kvcore.node.io import ClientData
 from tests.support.node_harness import NodeHarness
 
 
-@pytest.fixture
-def server():
-    driver = NodeHarness()
-    driver.sync()
-    driver.client()
-    return driver
-
-
 def create_stream(server, name, **config):
     response = server.request(
         f"$JS.API.STREAM.CREATE.{name}", {"name": name, "subjects": [f"{name}.>"], **config}

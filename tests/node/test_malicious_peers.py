@@ -61,7 +61,7 @@ GOOD = [
     encode_frame(RoutedMessage("x", "y", "r", b"NATS/1.0\r\n\r\n", b"hi", queues=("q",))),
     encode_frame(GroupMessage(7, b"raft")),
     encode_frame(LeaveRequest(7)),
-    encode_frame(IdleHeartbeats([(7, IdleHeartbeat(1, 2, 1))])),
+    encode_frame(IdleHeartbeats([(7, IdleHeartbeat(term=1, last=2, last_term=1))])),
     encode_frame(HeartbeatReply([(7, 1, 2)])),
     HELLO,
 ]

@@ -13,14 +13,6 @@ from tests.support.node_harness import NodeHarness, bucket_config
 
 
 @pytest.fixture
-def server():
-    driver = NodeHarness()
-    driver.sync()
-    driver.client()
-    return driver
-
-
-@pytest.fixture
 def kv(server):
     server.request("$JS.API.STREAM.CREATE.KV_b", bucket_config())
     return server

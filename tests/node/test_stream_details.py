@@ -1,17 +1,7 @@
 """Deleted sequences, placement and metadata in STREAM.INFO."""
 
-import pytest
-
 from kvcore import limits
 from tests.support.node_harness import NodeHarness, bucket_config
-
-
-@pytest.fixture
-def server():
-    driver = NodeHarness()
-    driver.sync()
-    driver.client()
-    return driver
 
 
 def create_bucket(server, **config):

@@ -7,7 +7,6 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -17,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from kvcore.cluster.programs import free_ports
 from tests.support.require import require
 from tests.support.wait import HANG_S, eventually
 
@@ -24,12 +24,6 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 MAKE = ["make", f"VENV={sys.prefix}", "-o", "install-course"]  # -o skips that target
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def members(group: int) -> list[int]:
@@ -53,7 +47,7 @@ def clone(tmp_path_factory):
 @pytest.fixture(scope="module")
 def lab(clone):
     """JupyterLab as `make lab` starts it: (base URL, token, process group)."""
-    port = free_port()
+    (port,) = free_ports(1)
     env = {k: v for k, v in os.environ.items() if k not in {"DISPLAY", "WAYLAND_DISPLAY"}}
     env["JUPYTER_RUNTIME_DIR"] = str(clone / "runtime")
     log = (clone / "lab.log").open("w+")

@@ -154,7 +154,8 @@ def test_arbitrary_bytes_decode_as_members_or_are_rejected(data):
 )
 def test_hard_state_with_members_round_trips(term, voted_for, members, lost):
     hard = HardState(term, voted_for, members, *lost)
-    assume(hard.is_recovering or (hard.promised is None and not hard.is_rejoining))
+    has_recovery_fields = hard.promised is not None or hard.is_rejoining
+    assume(hard.is_recovering or not has_recovery_fields)
     assert decode_hard_state(encode_hard_state(hard)) == hard
 
 

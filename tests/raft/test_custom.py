@@ -4,6 +4,7 @@
 """
 
 from fractions import Fraction
+from functools import partial
 from random import Random
 
 import pytest
@@ -28,7 +29,7 @@ from kvcore.raft.entry import Members
 from kvcore.raft.state import Role, bootstrap_state
 
 SERVERS = ("n1", "n2", "n3")
-VOTE_REQUEST = RequestVote("n1", 2, 1, 1)
+VOTE_REQUEST = RequestVote("n1", term=2, last_index=1, last_term=1)
 
 
 class Scripted:
@@ -103,7 +104,7 @@ def test_new_leader_starts_term_with_empty_command(adapter):
 
 def test_follower_rejects_proposal_with_leader_hint(adapter):
     raft, _ = adapter
-    raft.step(AppendEntries("n2", 1, 1, 1), now=5)
+    raft.step(AppendEntries("n2", term=1, previous_index=1, previous_term=1), now=5)
     with pytest.raises(NotLeader, match="n2 is"):
         raft.propose(b"command")
 
@@ -146,7 +147,8 @@ def test_rejects_invalid_output_with_reason(adapter, output, text):
 def test_accepts_lists_of_entries_and_copies_them(adapter):
     raft, scripted = adapter
     entries = [entry := new_entry(2, 1, b"x")]
-    scripted.outputs = [Output(None, entries, [("n2", AppendEntries("n1", 1, 1, 1, entries))])]
+    append = AppendEntries("n1", term=1, previous_index=1, previous_term=1, entries=entries)
+    scripted.outputs = [Output(None, entries, [("n2", append)])]
     ready = raft.ready()
     entries.clear()
     assert ready.entries == ready.send_after_persist[0][1].entries == (entry,)
@@ -155,13 +157,14 @@ def test_accepts_lists_of_entries_and_copies_them(adapter):
 def test_follower_gets_one_part_of_large_message_per_iteration():
     entries = tuple(new_entry(index, 1, bytes(limits.MAX_APPEND_BYTES)) for index in (2, 3))
     limit, reply = AppendLimit(), AppendReply("n2", 1, is_success=True, index=2)
-    large, part = (
-        AppendEntries("n1", 1, 1, 1, entries, 3),
-        AppendEntries("n1", 1, 1, 1, entries[:1], 2),
-    )
+    make_append = partial(AppendEntries, "n1", term=1, previous_index=1, previous_term=1)
+    large = make_append(entries=entries, commit=3)
+    part = make_append(entries=entries[:1], commit=2)
     assert [limit.fit(to, large, match=0) for to in ("n2", "n2", "n3")] == [part, None, part]
     assert limit.is_partial(reply)
-    limit.fit("n2", AppendEntries("n1", 1, 2, 1), match=2)  # a heartbeat, which gets the same reply
+    limit.fit(
+        "n2", make_append(previous_index=2), match=2
+    )  # a heartbeat, which gets the same reply
     assert not limit.is_partial(reply)
 
 

@@ -27,12 +27,13 @@ def make_n2(delays):
 def test_pre_candidate_defers_only_to_slow_rival_of_higher_rank(delays, rival, role):
     raft = make_n2(delays)
     raft.campaign(0)
-    raft.step(RequestVote(rival, 2, 1, 1, is_pre=True), 0)
+    raft.step(RequestVote(rival, term=2, last_index=1, last_term=1, is_pre=True), 0)
     assert raft.role is role
 
 
 def test_rival_that_never_wins_postpones_campaign_only_once():
-    raft, request = make_n2(SLOW_LINKS), RequestVote("n3", 2, 1, 1, is_pre=True)
+    raft = make_n2(SLOW_LINKS)
+    request = RequestVote("n3", term=2, last_index=1, last_term=1, is_pre=True)
     raft.step(request, 0)
     deadline = raft.deadline()
     raft.step(request, SECOND_NS)
@@ -42,5 +43,5 @@ def test_rival_that_never_wins_postpones_campaign_only_once():
 @pytest.mark.parametrize(("slow_server", "is_extended"), [("n1", True), ("n3", False)])
 def test_follower_allows_for_slow_disk_of_leader_but_not_of_other_peers(slow_server, is_extended):
     raft = make_n2(Delays(syncs={slow_server: SECOND_NS}))
-    raft.step(AppendEntries("n1", 2, 1, 1), 0)
+    raft.step(AppendEntries("n1", term=2, previous_index=1, previous_term=1), 0)
     assert (raft.deadline() > MAX_ELECTION_TIMEOUT_NS) == is_extended

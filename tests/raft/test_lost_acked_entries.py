@@ -51,8 +51,23 @@ def test_server_resets_when_divergence_point_is_compacted(base):
 @pytest.mark.parametrize(
     "message",
     [
-        AppendEntries("b", 3, 60, 2, (Entry(61, 3, EntryKind.NOOP, b""),)),
-        InstallSnapshot("b", 3, 61, 3, MEMBERS, 0, b"x", is_done=False),
+        AppendEntries(
+            "b",
+            term=3,
+            previous_index=60,
+            previous_term=2,
+            entries=(Entry(61, 3, EntryKind.NOOP, b""),),
+        ),
+        InstallSnapshot(
+            "b",
+            term=3,
+            last_index=61,
+            last_term=3,
+            members=MEMBERS,
+            offset=0,
+            data=b"x",
+            is_done=False,
+        ),
     ],
     ids=["entry", "snapshot"],
 )

@@ -9,7 +9,10 @@ from kvcore.storage.memory import MemoryStorage
 
 
 class EchoCore:
-    """A fake Node that stores each client's bytes and echoes them once they are synced."""
+    """A fake Node that stores each client's bytes and echoes them once they are synced.
+
+    Bytes after the prefix "now " are echoed at once and not stored. "bye" closes the connection.
+    """
 
     def __init__(self) -> None:
         self.events: list[Event] = []
@@ -18,7 +21,7 @@ class EchoCore:
         self._client_sends: dict[int, bytes] = {}
         self._closes: list[int] = []
         self._batch = Batch()
-        self._waiting: list[tuple[int, int, bytes]] = []
+        self._waiting: list[tuple[int, int, bytes]] = []  # ticket, connection, data
         self._ticket = 0
         self.must_sync = False
         self.stalled: tuple[int, ...] = ()

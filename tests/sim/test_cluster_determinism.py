@@ -1,11 +1,10 @@
 """Three servers under faults: the same seed gives the same trace, byte for byte, in any process."""
 
 import hashlib
-import os
-import subprocess
-import sys
 
 import pytest
+
+from tests.support.traced_script import run_script
 
 SCRIPT = """
 import sys
@@ -22,23 +21,10 @@ for operation in outcome.history.operations:
 """
 
 
-def run(seed: int, hash_seed: str) -> str:
-    done = subprocess.run(
-        [sys.executable, "-c", SCRIPT, str(seed)],
-        env={**os.environ, "PYTHONHASHSEED": hash_seed},
-        capture_output=True,
-        text=True,
-        timeout=600,
-        check=False,
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
 @pytest.mark.slow
 def test_fault_run_trace_depends_only_on_seed():
-    texts = [run(5, hash_seed) for hash_seed in ("0", "4711")]
+    texts = [run_script(SCRIPT, seed=5, hash_seed=hash_seed) for hash_seed in ("0", "4711")]
     assert len(texts[0].splitlines()) > 1000
     assert "AppendEntries" in texts[0]
     assert len({hashlib.sha256(text.encode()).hexdigest() for text in texts}) == 1
-    assert run(6, "0") != texts[0]
+    assert run_script(SCRIPT, seed=6, hash_seed="0") != texts[0]

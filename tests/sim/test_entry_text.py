@@ -17,7 +17,7 @@ def entry(command=None, kind=EntryKind.COMMAND, data=b"") -> Entry:
         (Publish("$KV.b.web.port", "", None, b"80\n", 0), "web.port=80⏎"),
         (Publish("$KV.b.a", "", b"NATS/1.0\r\nKV-Operation: DEL\r\n\r\n", b"", 0), "a ✕"),
         (Publish("orders.7", "", None, b"x", 0), "orders.7=x"),
-        (Purge("", 0, 0, "", 0), "purge"),
+        (Purge(filter="", keep=0, seq=0, reply="", time=0), "purge"),
     ],
     ids=lambda each: each if isinstance(each, str) else type(each).__name__,
 )

@@ -228,7 +228,11 @@ def test_bytes_for_a_server_that_is_not_linked_are_dropped(simulation):
     assert not kinds(simulation, "peer-lost")
     say(simulation, "n1", "n2", b"x")
     simulation.run(asyncio.sleep(SOON))
-    assert not kinds(simulation, "peer-lost")
+    assert not kinds(simulation, "peer-send", "peer-lost")  # they never reach the network
+    simulation.restart("n2")
+    simulation.run(asyncio.sleep(REDIAL))
+    assert exchange(simulation, "n1", "n2", b"y")
+    assert simulation.host("n2").node.received["n1"] == b"y"
 
 
 ECHO = replace(PEERS, make_node=EchoNode)

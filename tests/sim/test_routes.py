@@ -43,7 +43,8 @@ def test_routing_preserves_per_publisher_order(seed):
             found = {at: [] for at in range(3)}
             while subscription.pending_msgs:
                 message = await subscription.next_msg()
-                found[int(message.subject[-1])].append(int(message.data))
+                publisher = int(message.subject[-1])
+                found[publisher].append(int(message.data))
             assert found == {at: list(range(50)) for at in range(3)}
 
         simulation.run(main())

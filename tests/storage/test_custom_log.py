@@ -18,7 +18,9 @@ class FramedLog:
 
     def __init__(self, file):
         self.file = file
-        self.found, at, data = [], 0, file.read()
+        self.found = []
+        at = 0
+        data = file.read()
         while at + 8 <= len(data):
             size, checksum = (
                 int.from_bytes(data[at : at + 4]),

@@ -30,7 +30,9 @@ OPS = st.lists(
 @settings(max_examples=100)
 def test_overlay_and_views_match_dict_model(ops):
     store = MemoryStorage()
-    overlay, model, views = Overlay(store), {}, []
+    overlay = Overlay(store)
+    model = {}
+    views = []
     for op in ops:
         match op:
             case ("put", key, value):

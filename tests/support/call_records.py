@@ -10,11 +10,15 @@ import dataclasses
 import re
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple
 
 import nats
 import nats.js
 import nats.js.kv
+
+from kvcore.sim.simulation import Simulation
+from tests.support.servers import running
 
 CALL_S = 60.0  # an answer takes milliseconds
 
@@ -188,6 +192,17 @@ async def record(connect: Callable[[], Awaitable[nats.NATS]], cases: dict[str, C
 
     parts = await asyncio.gather(*(run_case(name, case) for name, case in cases.items()))
     return [fact for part in parts for fact in part]
+
+
+def record_on(kind: str, run_cases: Callable) -> tuple[Fact, ...]:
+    """Start a server of this kind, and return the facts that `run_cases(connect)` records."""
+    if kind == "simulator":
+        with Simulation(seed=1, names=["interop"]) as simulation:
+            connect = partial(simulation.connect, allow_reconnect=False)
+            return tuple(simulation.run(run_cases(connect)))
+    with running(kind) as server:
+        connect = partial(nats.connect, server.url, allow_reconnect=False)
+        return tuple(asyncio.run(run_cases(connect)))
 
 
 def compare(ours: Sequence[Fact], theirs: Sequence[Fact], allowed: Sequence[Allowed]) -> list[str]:

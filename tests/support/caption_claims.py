@@ -10,29 +10,33 @@ class Moment:
     """The Raft states of the running replicas at an event, and the history before it."""
 
     def __init__(self):
-        self.states = {}
+        self.running = {}
         self.latest = {}  # also those of servers that are down
         self.before = {}  # `latest` before this instant
         self.restarted = set()  # at this instant
         self.committed = set()  # index and term
-        self.leader_terms = {}
-        self.newest_ends = {}  # a refusal is sent after an fsync, when the logs may have changed
+        self.leader_terms = {}  # the last term in which each server led
+        # A log's end is its last term and index. Earlier ends are kept because a refusal is sent
+        # after an fsync, when the logs may have changed.
+        self.highest_ends = {}
         self.campaign_ends = {}
 
     def advance(self, hosts):
-        states = {name: raft for name, (_, raft, _, _) in hosts.items() if raft is not None}
-        for name, raft in states.items():
-            if raft is not self.states.get(name):
+        running = {name: raft for name, (_, raft, _, _) in hosts.items() if raft is not None}
+        for name, raft in running.items():
+            if raft is not self.running.get(name):
                 entries = (entry for entry in raft.log.entries if entry.index <= raft.commit)
                 self.committed.update((entry.index, entry.term) for entry in entries)
             end = raft.log.last_term, raft.log.last_index
-            self.newest_ends[name] = max(end, self.newest_ends.get(name, end))
+            self.highest_ends[name] = max(end, self.highest_ends.get(name, end))
             if raft.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
                 self.campaign_ends[name] = end
             if raft.role is Role.LEADER:
                 self.leader_terms[name] = raft.hard.term
-        self.restarted = states.keys() - self.states.keys()
-        self.states, self.before, self.latest = states, self.latest, self.latest | states
+        self.restarted = running.keys() - self.running.keys()
+        self.running = running
+        self.before = self.latest
+        self.latest = self.latest | running
 
     def has_majority(self, leader, index):
         state = self.latest[leader]
@@ -44,7 +48,7 @@ class Moment:
         return (index, self.before[name].log.term(index)) in self.committed
 
 
-# Each pattern's groups are passed to its check, with digits as integers.
+# Each check receives the `Moment` and its pattern's groups, with digits as integers.
 CLAIMS = {
     r"(\w+) creates its replica": lambda m, name: m.latest[name].last_index == 1,
     r"(\w+) learns that #(\d+) is": lambda m, name, index: (
@@ -62,9 +66,10 @@ CLAIMS = {
     r"(\w+) steps down .* higher term": lambda m, name: (
         m.latest[name].hard.term > m.leader_terms[name]
     ),
+    # The states don't show who answered, so only rule out that the leader was removed.
     r"(\w+) steps down .* no majority": lambda m, name: name in m.latest[name].members.voters,
     r"(\w+) refuses .*: its log was newer than (\w+)'s.*": lambda m, name, other: (
-        m.newest_ends[name] > m.campaign_ends[other]
+        m.highest_ends[name] > m.campaign_ends[other]
     ),
     r"(\w+) (?:refuses|rejects) .*: it is already in term (\d+)": lambda m, name, term: (
         m.latest[name].hard.term >= term

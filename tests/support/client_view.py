@@ -145,8 +145,9 @@ class Client:
 
     def info(self) -> str:
         reply = self.cluster.ask(self.at, f"STREAM.INFO.KV_{self.bucket}", within=5.0)
-        has_leader = reply is None or "error" in reply or reply["cluster"].get("leader")
-        return outcome(reply) if has_leader else "no leader"
+        if reply is None or "error" in reply:
+            return outcome(reply)
+        return outcome(reply) if reply["cluster"].get("leader") else "no leader"
 
     def watch(self) -> str:
         subject = f"$KV.{self.bucket}.>"

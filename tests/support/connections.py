@@ -82,7 +82,8 @@ class LeakDetector:
                 is_shared = shares_fixtures(item) and not tracked.is_from_test_body
                 (self._of_module if is_shared else due).append(tracked)
             if nextitem is None or nextitem.path != item.path:
-                due, self._of_module = due + self._of_module, []
+                due = due + self._of_module
+                self._of_module = []
             _fail_if_open(due)
 
     def _take_open_sockets(self) -> list[OpenedSocket]:

@@ -1,4 +1,4 @@
-"""Find the labels of an SVG diagram that are crossed, covered or cut off."""
+"""Find the labels of an SVG diagram, and those that are crossed, covered or cut off."""
 
 import math
 import xml.etree.ElementTree as ET
@@ -6,6 +6,12 @@ from functools import cache
 from itertools import pairwise
 
 from kvcore.viz.text_width import width
+
+SVG = "{http://www.w3.org/2000/svg}"
+
+
+def texts(picture) -> list[str]:
+    return [each.text or "" for each in ET.fromstring(picture.svg).iter(f"{SVG}text")]
 
 
 @cache  # many positions of a control give the same picture

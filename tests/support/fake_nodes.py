@@ -28,28 +28,28 @@ class EchoNode:
 
     def __init__(self, config: NodeConfig, _engines, _rng: Random, _now, _trace) -> None:
         self.config = config
-        self.rest: dict[int, bytes] = {}
+        self.unparsed: dict[int, bytes] = {}
         self.subscribed: dict[tuple[int, str], str] = {}
         self.client_sends: dict[int, bytes] = {}
 
     def handle(self, event: Event, _now: int) -> None:
         match event:
             case ClientConnected(conn):
-                self.rest[conn] = b""
+                self.unparsed[conn] = b""
                 names = self.config.server_id.encode(), self.config.server_name.encode()
                 self.say(conn, _INFO % (*names, conn))
             case ClientData(conn, data):
-                self.rest[conn] += data
+                self.unparsed[conn] += data
                 while self.step(conn):
                     pass
             case ClientClosed(conn):
-                self.rest.pop(conn, None)
+                self.unparsed.pop(conn, None)
                 gone = [key for key in self.subscribed if key[0] == conn]
                 for key in gone:
                     del self.subscribed[key]
 
     def step(self, conn: int) -> bool:
-        line, end, rest = self.rest[conn].partition(b"\r\n")
+        line, end, rest = self.unparsed[conn].partition(b"\r\n")
         if not end:
             return False
         verb, *words = line.decode().split()
@@ -66,7 +66,7 @@ class EchoNode:
             self.subscribed[conn, words[-1]] = words[0]
         elif verb == "UNSUB":
             self.subscribed.pop((conn, words[0]), None)
-        self.rest[conn] = rest
+        self.unparsed[conn] = rest
         return True
 
     def publish(self, subject: str, reply: str, payload: bytes) -> None:

@@ -52,6 +52,6 @@ def kill_and_check(
                 model.check(found, time.monotonic())
     finally:
         server.kill()
-    assert model.acked >= kills * ACKS
+    assert model.ack_count >= kills * ACKS
     assert load.refused > 0, "no compare-and-set was ever refused"
     return model

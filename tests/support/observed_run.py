@@ -33,7 +33,7 @@ class ObservedRun:
 def observe_run(servers, seed, *, faults=WEIGHTS, sync="always"):
     """Run a workload with faults, sampling all servers after every event-loop iteration."""
     with Simulation(servers, seed, sync=sync) as simulation:
-        run = ObservedRun(OperationLog(lambda: simulation.elapsed // 1000))
+        run = ObservedRun(OperationLog(lambda: simulation.elapsed // 1000))  # ns to microseconds
         reader, buckets = EventReader(simulation), {}
 
         def sample():

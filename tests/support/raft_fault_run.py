@@ -68,7 +68,8 @@ class RaftFaultRun:
         name = random.choice(group.names)
         if kind == "crash" and group.servers[name].is_up:
             # An in-memory group cannot survive losing a majority, so crash one server at a time.
-            if self.memory and (down or any(s.raft.is_recovering for s in group.servers.values())):
+            is_any_recovering = any(s.raft.is_recovering for s in group.servers.values())
+            if self.memory and (down or is_any_recovering):
                 return
             group.crash(name)
             group.in_flight = [f for f in group.in_flight if name not in {f[0], f[1].sender}]

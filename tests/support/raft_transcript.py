@@ -50,15 +50,15 @@ class ScriptRunner:
     def record_changes(self):
         """Record the state changes since the last call."""
         for name, server in self.group.servers.items():
-            state, old = server.raft.state, self.before.get(name)
-            if old is None or not server.is_up:
+            if name not in self.before or not server.is_up:
                 continue
-            self.record_state_change(name, old[0], state)
-            new = [item for item in server.disk.machine if item[0] > old[1]]
+            old_state, old_applied, old_read_count = self.before[name]
+            self.record_state_change(name, old_state, server.raft.state)
+            new = [(index, data) for index, data in server.disk.machine if index > old_applied]
             if new:
                 values = ", ".join(f"{index} {data.decode()}" for index, data in new)
                 self.output.append(f"{name} applies {values}")
-            for context, index in server.reads[old[2] :]:
+            for context, index in server.reads[old_read_count:]:
                 self.output.append(f"{name} may serve read {context} at {index}")
         self.save_states()
 
@@ -73,16 +73,11 @@ class ScriptRunner:
         if old.leader != state.leader and state.leader:
             changes.append(f"leader {state.leader}")
         if old.log is not state.log:
-            agree = 0
-            for entry in state.log.entries:
-                place = entry.index - old.log.first
-                if 0 <= place < len(old.log) and old.log.entries[place] == entry:
-                    agree = entry.index
-            agree = max(agree, state.log.first - 1)
-            if old.log.last_index > agree:
-                changes.append(f"truncates its log after {agree}")
-            if state.log.last_index > agree:
-                added = (format_entry(e) for e in state.log.entries if e.index > agree)
+            last_kept = _find_last_kept_index(old.log, state.log)
+            if old.log.last_index > last_kept:
+                changes.append(f"truncates its log after {last_kept}")
+            if state.log.last_index > last_kept:
+                added = (format_entry(e) for e in state.log.entries if e.index > last_kept)
                 changes.append(f"appends {' '.join(added)}")
         if old.commit != state.commit:
             changes.append(f"commit {old.commit} -> {state.commit}")
@@ -215,6 +210,12 @@ class ScriptRunner:
             self.output.append(
                 f"{mark}{name} {role} term {state.hard.term} commit {state.commit} | {log}"
             )
+
+
+def _find_last_kept_index(old_log, new_log):
+    """Return the last index whose entry is unchanged. Compacted entries count as unchanged."""
+    kept = [entry.index for entry in new_log.entries if entry in old_log.entries]
+    return max(kept, default=new_log.first - 1)
 
 
 def _vote(state):

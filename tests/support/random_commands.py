@@ -139,7 +139,8 @@ class RandomCommands:
             name: rng.choice(values) for name, values in HEADERS.items() if rng.random() < 0.2
         }
         block, payload = header_block(headers), rng.randbytes(rng.randrange(40))
-        if not stream.origins or (stream.config.mirror is None and rng.random() < 0.5):
+        accepts_publishes = stream.config.mirror is None
+        if not stream.origins or (accepts_publishes and rng.random() < 0.5):
             return Publish(subject, "r", block, payload, now, is_full=rng.random() < 0.02)
         origin, life = rng.choice(stream.origins), rng.choice(["one", "one", "one", "other"])
         after = stream.position_of(origin, life)
@@ -170,15 +171,16 @@ class RandomCommands:
             seq = rng.choice([new, *state.pending])
             if seq == new:
                 delivery = new or state.delivered_stream + 1, state.delivered_consumer + 1, 1
-            elif (kind := rng.random()) < 0.6:
-                moves += encode_ack(seq, state.pending[seq])
-                state.ack(seq, state.pending[seq])
-                continue
-            elif kind < 0.7:
-                moves += encode_exhausted(seq)
-                state.give_up(seq)
-                continue
             else:
+                draw = rng.random()
+                if draw < 0.6:
+                    moves += encode_ack(seq, state.pending[seq])
+                    state.ack(seq, state.pending[seq])
+                    continue
+                if draw < 0.7:
+                    moves += encode_exhausted(seq)
+                    state.give_up(seq)
+                    continue
                 delivery = seq, state.delivered_consumer + 1, state.redeliveries.get(seq, 0) + 2
             moves += encode_delivery(*delivery)
             state.deliver(*delivery)

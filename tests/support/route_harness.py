@@ -57,13 +57,13 @@ class RouteHarness:
         self.nodes: dict[str, Node] = {}  # the running servers
         self.paused: dict[str, Node] = {}
         self.stores: dict[str, dict[str, Storage]] = {}
-        self.out: dict[int, bytes] = {}
+        self.out: dict[int, bytes] = {}  # the unread output of each connection
         self.homes: dict[int, str] = {}  # the server of each connection
         self.closed: list[int] = []
         # (server, peer) of each link that a server closed.
         self.unlinked: list[tuple[str, str]] = []
         self.on_iteration: Callable[[str, Effects], None] = lambda _name, _effects: None
-        self._tickets: dict[str, int] = {}
+        self._tickets: dict[str, int] = {}  # the sync that each server waits for
         self._conns = 0
         self._settings = {"jetstream": False, **settings}
         self._cluster = ClusterConfig("C", len(names))

@@ -5,6 +5,7 @@ it on stores with a known bug, which it must find.
 """
 
 import shutil
+import threading
 from contextlib import suppress
 from pathlib import Path
 from random import Random
@@ -61,6 +62,31 @@ def random_batch(rng, keys=40):
         value = None if rng.random() < 0.2 else rng.randbytes(rng.randrange(60))
         batch.writes.append((key(), value))
     return batch
+
+
+def write_while_syncing(store, batches):
+    """Write random batches while another thread syncs, and return the expected contents."""
+    rng, model = Random(3), {}
+    done = threading.Event()
+    problems = []
+
+    def sync_all_the_time():
+        try:
+            while not done.is_set():
+                store.sync()
+        except Exception as error:  # noqa: BLE001 - asserted in the main thread
+            problems.append(error)
+
+    thread = threading.Thread(target=sync_all_the_time)
+    thread.start()
+    for _ in range(batches):
+        batch = random_batch(rng)
+        store.write(batch)
+        model = apply(model, batch)
+    done.set()
+    thread.join()
+    assert problems == []
+    return model
 
 
 def read_files(directory):

@@ -1,5 +1,9 @@
 """A script that simulates clients and faults for the seed in `sys.argv[1]`, to compare runs."""
 
+import os
+import subprocess
+import sys
+
 SCRIPT = """
 import asyncio
 import sys
@@ -44,3 +48,17 @@ simulation.run(main())
 simulation.close()
 print(simulation.trace_text())
 """
+
+
+def run_script(script: str, seed: int, hash_seed: str) -> str:
+    done = subprocess.run(
+        [sys.executable, "-c", script, str(seed)],
+        env={**os.environ, "PYTHONHASHSEED": hash_seed},
+        capture_output=True,
+        text=True,
+        timeout=600,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    assert done.stderr == ""
+    return done.stdout

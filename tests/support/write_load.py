@@ -56,7 +56,7 @@ class LostError(AssertionError):
 
 @dataclass(slots=True)
 class Operation:
-    """One write. `seq` is its revision once acked, -1 when it was refused, 0 before.
+    """One write. `seq` is its revision once acked, and 0 otherwise.
 
     The server stamped it at some moment between `sent_at` and `acked_at`.
     """
@@ -81,7 +81,7 @@ class Operation:
         elif self.kind == "ttl":
             headers += b"Nats-TTL: 1s\r\n"
         subject = (SUBJECT + self.key).encode()
-        if len(headers) == 10:
+        if headers == b"NATS/1.0\r\n":
             return b"PUB %s _INBOX.load.%d %d\r\n%s\r\n" % (
                 *(subject, self.number, len(self.value), self.value),
             )
@@ -121,17 +121,15 @@ class Model:
     kept: dict[str, list[Operation]] = field(default_factory=dict)
     unanswered: dict[str, list[Operation]] = field(default_factory=dict)
     last_seq: int = 0
-    gone: dict[str, float] = field(default_factory=dict)
-    acked: int = 0
+    expired_keys: set[str] = field(default_factory=set)
+    ack_count: int = 0
 
     def record_ack(self, operation: Operation) -> None:
         """Record an ack, and check that revisions increase."""
-        if operation.seq < 0:
-            return
         if operation.seq <= self.last_seq:
             raise LostError(f"revision {operation.seq} after {self.last_seq}: {operation}")
         self.last_seq = operation.seq
-        self.acked += 1
+        self.ack_count += 1
         messages = self.kept.setdefault(operation.key, [])
         if operation.kind == "purge":
             messages.clear()
@@ -205,9 +203,9 @@ class Model:
         if not stored:
             if now < operation.sent_at + TTL_S - CLOCKS_S:
                 raise LostError(f"{key}: expired {operation.sent_at + TTL_S - now:.2f} s early")
-            self.gone.setdefault(key, now)
+            self.expired_keys.add(key)
             return
-        if key in self.gone:
+        if key in self.expired_keys:
             raise LostError(f"{key}: expired, and now it is back: {stored}")
         if [message.seq for message in stored] != [operation.seq]:
             raise LostError(f"{key}: stored {stored}, but acked {operation}")
@@ -274,8 +272,7 @@ class Load:
         operation = self.in_flight.pop(int(frame.subject.rsplit(".", 1)[1]))
         operation.acked_at = time.monotonic()
         if (code := _CODE.search(frame.payload)) is not None:
-            assert code[1] == b"10071", (operation, frame.payload)
-            operation.seq = -1
+            assert code[1] == b"10071", (operation, frame.payload)  # wrong last sequence
             self.refused += 1
             return 0
         match = _ACK.search(frame.payload)
@@ -292,19 +289,19 @@ class Load:
             ("put", "create", "update", "delete", "purge", "ttl"), (62, 8, 14, 7, 4, 5)
         )[0]
         value = b"%d %s" % (self.number, r.randbytes(r.randint(0, 60)).hex().encode())
-        last = self.model.kept.get(key, [])
+        history = self.model.kept.get(key, [])
         match kind:
             case "create":
                 fresh = r.random() < 0.3
                 return Operation(
-                    self.number, kind, f"{key}.{self.number}" if fresh else key, value, 0
+                    self.number, kind, f"{key}.{self.number}" if fresh else key, value, expect=0
                 )
             case "update":
-                return Operation(self.number, kind, key, value, last[-1].seq if last else 0)
+                return Operation(self.number, kind, key, value, history[-1].seq if history else 0)
             case "delete" | "purge":
                 return Operation(self.number, kind, key, b"")
             case "ttl":
-                return Operation(self.number, kind, f"t.{self.number}", value, 0)
+                return Operation(self.number, kind, f"t.{self.number}", value, expect=0)
             case _:
                 return Operation(self.number, kind, key, value)
 

@@ -72,6 +72,11 @@ def test_detects_ack_before_quorum():
     assert fault_run(seed, BLACK_BOX_CONFIG).violations == []
 
 
+async def connect_to(simulation, name):
+    port = simulation.host(name).config.port
+    return await simulation.connect(servers=[f"nats://{name}:{port}"])
+
+
 def others(simulation, *names):
     return [name for name in simulation.hosts if name not in names]
 
@@ -143,7 +148,7 @@ def stale_winner(seed, rules):
                 simulation.swap(name, **rules)
             leader = simulation.leader("KV_b")
             behind = others(simulation, leader)[0]
-            at = await simulation.connect(servers=[f"nats://{leader}:422{1 + int(leader[1:])}"])
+            at = await connect_to(simulation, leader)
             kv = await at.jetstream(timeout=1).key_value("b")
             simulation.partition([behind])
             acked = [await kv.put("key", b"%d" % number) for number in range(3)]
@@ -180,7 +185,7 @@ def figure_8(seed, rules):
             for name in simulation.hosts:
                 simulation.swap(name, **rules)
             first = simulation.leader("KV_b")
-            at = await simulation.connect(servers=[f"nats://{first}:422{1 + int(first[1:])}"])
+            at = await connect_to(simulation, first)
             simulation.partition([first])
             large = bytes(limits.MAX_PAYLOAD_BYTES)  # so that it is not batched
             await at.publish("$KV.b.key", large)

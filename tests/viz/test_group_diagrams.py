@@ -22,8 +22,8 @@ from kvcore.viz import (
     timeline_of,
 )
 from kvcore.viz.text_width import width
+from tests.support.diagram_geometry import SVG, texts
 
-SVG = "{http://www.w3.org/2000/svg}"
 GROUP = "KV_config"
 A_2 = {"texts": "1 a=2"}
 FIVE = ("n1", "n2", "n3", "n4", "n5")
@@ -84,10 +84,6 @@ CALLS = [
 @pytest.fixture(scope="module")
 def timeline():
     return timeline_of(a_partition(), GROUP, servers=FIVE, since=0, operations=CALLS)
-
-
-def texts(picture) -> list[str]:
-    return [each.text or "" for each in ET.fromstring(picture.svg).iter(f"{SVG}text")]
 
 
 def pictures(timeline):
@@ -215,15 +211,15 @@ def test_partition_is_drawn_as_double_line(timeline):
 
 
 def test_vote_replies_are_labeled_yes_or_no():
-    asked = [sent(1, "n3", "n4", 1, "RequestVote", term=2)]
-    asked += [sent(1, "n3", "n5", 2, "RequestVote", term=2)]
-    asked += [
-        at(2, name, "peer-receive", **{"from": "n3"}, id=int(name[1]) - 3) for name in FIVE[3:]
-    ]
-    asked += [sent(3, "n4", "n3", 3, "VoteReply", term=2, ok=True)]
-    asked += [sent(3, "n5", "n3", 4, "VoteReply", term=2, ok=False)]
-    asked += [
-        at(4, "n3", "peer-receive", **{"from": name}, id=int(name[1]) - 1) for name in FIVE[3:]
+    asked = [
+        sent(1, "n3", "n4", 1, "RequestVote", term=2),
+        sent(1, "n3", "n5", 2, "RequestVote", term=2),
+        at(2, "n4", "peer-receive", **{"from": "n3"}, id=1),
+        at(2, "n5", "peer-receive", **{"from": "n3"}, id=2),
+        sent(3, "n4", "n3", 3, "VoteReply", term=2, ok=True),
+        sent(3, "n5", "n3", 4, "VoteReply", term=2, ok=False),
+        at(4, "n3", "peer-receive", **{"from": "n4"}, id=3),
+        at(4, "n3", "peer-receive", **{"from": "n5"}, id=4),
     ]
     picture = space_time_diagram(timeline_of(asked, GROUP, servers=FIVE, since=0))
     assert {("n4", "yes", "n3"), ("n5", "no", "n3")} <= {row[1:4] for row in picture.table.rows}

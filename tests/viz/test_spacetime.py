@@ -1,8 +1,6 @@
-import xml.etree.ElementTree as ET
-
 from kvcore.viz.spacetime import Band, TimelineCall, call_diagram
+from tests.support.diagram_geometry import texts
 
-SVG = "{http://www.w3.org/2000/svg}"
 RACE = [
     TimelineCall("A", "n1", 0, 0.2, 0.2, 0.4, "get → 5"),
     TimelineCall("B", "n1", 0.1, 0.3, 0.3, 0.5, "get → 5"),
@@ -10,10 +8,6 @@ RACE = [
     TimelineCall("B", "n1", 0.5, 0.62, 1.5, 1.7, "put 6 ✗ refused", "failed"),
     TimelineCall("B", "n1", 2.0, None, None, None, "put 7 ?", "unknown"),
 ]
-
-
-def texts(picture):
-    return [each.text for each in ET.fromstring(picture.svg).iter(f"{SVG}text")]
 
 
 def test_lanes_and_operations_are_labeled():

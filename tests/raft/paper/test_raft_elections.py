@@ -17,7 +17,8 @@ def group():
 def get_replies(group, name, message):
     """Deliver one message to a server and return its replies."""
     group.inject(name, message)
-    replies, group.in_flight = [m for _, m in group.in_flight], []
+    replies = [message for _, message in group.in_flight]
+    group.in_flight = []
     return replies
 
 
@@ -32,21 +33,19 @@ def test_server_starts_as_follower__s5_2(group):
 def test_higher_term_converts_server_to_follower__s5_1(group):
     group.elect("a")
     group.expire_leases()
-    get_replies(group, "a", RequestVote("b", 9, 1, 1))
+    get_replies(group, "a", RequestVote("b", term=9, last_index=1, last_term=1))
     assert (group["a"].role, group["a"].term) == (Role.FOLLOWER, 9)
     group.start_election("c", pre_vote=True)
-    get_replies(group, "c", AppendEntries("b", 9, 0, 0))
+    get_replies(group, "c", AppendEntries("b", term=9, previous_index=0, previous_term=0))
     assert (group["c"].role, group["c"].term, group["c"].leader) == (Role.FOLLOWER, 9, "b")
 
 
 def test_stale_request_is_rejected_with_current_term__s5_1(group):
     group.elect("a")
-    assert get_replies(group, "b", RequestVote("c", 1, 9, 9)) == [
-        VoteReply("b", 2, is_granted=False)
-    ]
-    assert get_replies(group, "b", AppendEntries("c", 1, 0, 0)) == [
-        AppendReply("b", 2, is_success=False, index=0)
-    ]
+    request = RequestVote("c", term=1, last_index=9, last_term=9)
+    assert get_replies(group, "b", request) == [VoteReply("b", 2, is_granted=False)]
+    append = AppendEntries("c", term=1, previous_index=0, previous_term=0)
+    assert get_replies(group, "b", append) == [AppendReply("b", 2, is_success=False, index=0)]
 
 
 def test_follower_campaigns_after_election_timeout__s5_2(group):
@@ -67,8 +66,8 @@ def test_candidate_increments_term_and_requests_votes__s5_2(group):
     assert group["a"].role is Role.CANDIDATE
     assert group["a"].state.hard.voted_for == "a"
     assert [(to, m) for to, m in group.in_flight] == [
-        ("b", RequestVote("a", 2, 1, 1)),
-        ("c", RequestVote("a", 2, 1, 1)),
+        ("b", RequestVote("a", term=2, last_index=1, last_term=1)),
+        ("c", RequestVote("a", term=2, last_index=1, last_term=1)),
     ]
 
 
@@ -84,32 +83,28 @@ def test_election_requires_majority__s5_2():
 
 
 def test_server_votes_once_per_term__s5_2(group):
-    assert get_replies(group, "c", RequestVote("a", 2, 1, 1)) == [
-        VoteReply("c", 2, is_granted=True)
-    ]
-    assert get_replies(group, "c", RequestVote("b", 2, 1, 1)) == [
-        VoteReply("c", 2, is_granted=False)
-    ]
+    request = RequestVote("a", term=2, last_index=1, last_term=1)
+    assert get_replies(group, "c", request) == [VoteReply("c", 2, is_granted=True)]
+    request = RequestVote("b", term=2, last_index=1, last_term=1)
+    assert get_replies(group, "c", request) == [VoteReply("c", 2, is_granted=False)]
     # A retry after a lost reply.
-    assert get_replies(group, "c", RequestVote("a", 2, 1, 1)) == [
-        VoteReply("c", 2, is_granted=True)
-    ]
+    request = RequestVote("a", term=2, last_index=1, last_term=1)
+    assert get_replies(group, "c", request) == [VoteReply("c", 2, is_granted=True)]
 
 
 def test_vote_survives_restart__s5_2(group):
-    get_replies(group, "c", RequestVote("a", 2, 1, 1))
+    get_replies(group, "c", RequestVote("a", term=2, last_index=1, last_term=1))
     group.crash("c")
     group.restart("c")
-    assert get_replies(group, "c", RequestVote("b", 2, 1, 1)) == [
-        VoteReply("c", 2, is_granted=False)
-    ]
+    request = RequestVote("b", term=2, last_index=1, last_term=1)
+    assert get_replies(group, "c", request) == [VoteReply("c", 2, is_granted=False)]
 
 
 def test_vote_is_sent_only_after_fsync__s5_2():
     group = WireHarness("abc", auto_sync=False)
     for name in group.names:
         group.sync(name)
-    group.inject("c", RequestVote("a", 2, 1, 1))
+    group.inject("c", RequestVote("a", term=2, last_index=1, last_term=1))
     assert group.in_flight == []
     group.sync("c")
     assert [m for _, m in group.in_flight] == [VoteReply("c", 2, is_granted=True)]
@@ -117,9 +112,9 @@ def test_vote_is_sent_only_after_fsync__s5_2():
 
 def test_candidate_follows_current_leader_and_ignores_stale_one__s5_2(group):
     group.start_election("a")
-    get_replies(group, "a", AppendEntries("b", 1, 0, 0))
+    get_replies(group, "a", AppendEntries("b", term=1, previous_index=0, previous_term=0))
     assert group["a"].role is Role.CANDIDATE
-    get_replies(group, "a", AppendEntries("b", 2, 0, 0))
+    get_replies(group, "a", AppendEntries("b", term=2, previous_index=0, previous_term=0))
     assert (group["a"].role, group["a"].leader) == (Role.FOLLOWER, "b")
 
 
@@ -201,7 +196,7 @@ def test_pre_vote_does_not_increment_term__thesis_9_6(group):
 
 def test_pre_vote_is_rejected_while_leader_is_active__thesis_9_6(group):
     group.elect("a")
-    request = RequestVote("c", 3, 9, 9, is_pre=True)
+    request = RequestVote("c", term=3, last_index=9, last_term=9, is_pre=True)
     assert get_replies(group, "b", request) == [VoteReply("b", 2, is_granted=False, is_pre=True)]
     group.expire_leases()
     assert get_replies(group, "b", request) == [VoteReply("b", 3, is_granted=True, is_pre=True)]
@@ -211,7 +206,7 @@ def test_pre_vote_is_rejected_while_leader_is_active__thesis_9_6(group):
 def test_vote_request_is_ignored_while_leader_is_active__thesis_4_2_3(group):
     group.elect("a")
     for name in "ab":
-        assert get_replies(group, name, RequestVote("c", 99, 9, 9)) == []
+        assert get_replies(group, name, RequestVote("c", term=99, last_index=9, last_term=9)) == []
         assert group[name].term == 2
 
 
