@@ -83,7 +83,9 @@ class ConfigClient:
         if release is None:
             self.refused = entry.revision
             return
-        self.release, self.revision, self._confirmed_at = release, entry.revision, time.time()
+        self.release = release
+        self.revision = entry.revision
+        self._confirmed_at = time.time()
         self._bucket_created = bucket
         with log_failure("saving the cache file"):  # a full disk must not stop the service
             self._save()

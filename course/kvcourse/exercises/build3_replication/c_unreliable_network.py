@@ -73,14 +73,18 @@ def _check_log_gap(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarne
     group.drop()
     group.put("a", "z=3")
     entries = group.state("a").log.entries
-    group.inject("b", AppendEntries("a", 1, 4, 1, entries[4:5], 3))
+    append = AppendEntries(
+        "a", term=1, previous_index=4, previous_term=1, entries=entries[4:5], commit=3
+    )
+    group.inject("b", append)
     log = [entry.index for entry in group.consensus("b").log]
     required = "b rejects entry 5, since it has no entry 4"
     expect(log == list(range(1, 4)), f"b's log has the entries {log}", required, "accepts_log_gap")
     replies = [msg for msg in group.pending("b", "a") if isinstance(msg, AppendReply)]
     is_rejected = bool(replies) and not replies[-1].is_success
     expect(is_rejected, "b sends no rejection", required, "accepts_log_gap")
-    group.inject("b", AppendEntries("a", 1, 5, 1, (), 3))
+    heartbeat = AppendEntries("a", term=1, previous_index=5, previous_term=1, commit=3)
+    group.inject("b", heartbeat)
     reply = [msg for msg in group.pending("b", "a") if isinstance(msg, AppendReply)][-1]
     observed = f"b's log ends at entry 3, and b replies with index={reply.index}"
     expect(reply.index == 3, observed, "index=3", "wrong_reply_index")

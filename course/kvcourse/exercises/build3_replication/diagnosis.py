@@ -57,7 +57,9 @@ def find_stopped_server(error: Exception) -> CustomRaft | None:
 
 def explain_error(error: Exception, group: RaftHarness | None, hints: Collection[str]) -> Rejected:
     """Convert a harness error to a rejection, with one of `hints` if it is known to fit."""
-    text, kind, server = str(error), _get_kind(error), find_stopped_server(error)
+    text = str(error)
+    kind = _get_kind(error)
+    server = find_stopped_server(error)
     name = server.state.server if server else ""
     received = group.handling if group else None
     keys = [_ERROR_HINTS.get(kind, "")]

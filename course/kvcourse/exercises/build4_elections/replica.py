@@ -25,8 +25,8 @@ class Replica(RaftMemberBase):
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
-        self.match: dict[str, int] = {}
-        self.next: dict[str, int] = {}
+        self.match: dict[str, int] = {}  # the last index that each follower has acknowledged
+        self.next: dict[str, int] = {}  # the next index to send to each follower
         self.votes: set[str] = set()  # for subclasses to count votes
         self.timer = start.now
         self.reset_timer(start.now)

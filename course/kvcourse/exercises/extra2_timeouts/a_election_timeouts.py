@@ -9,7 +9,10 @@ from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.exercises.lesson04_elections.election_trials import elections, start_group
 
 ELECTIONS_COUNT = 100
-SLOW_SECONDS, MAX_SPLIT_VOTES, HEALTHY_SECONDS, MAX_EXPIRED_TIMERS = 3, 10, 60, 2
+SLOW_SECONDS = 3
+MAX_SPLIT_VOTES = 10
+HEALTHY_SECONDS = 60
+MAX_EXPIRED_TIMERS = 2
 HEARTBEAT, LATENCY = 0.2, (0.005, 0.04)  # seconds
 LOSS = 0.05
 

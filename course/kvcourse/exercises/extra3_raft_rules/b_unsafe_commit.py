@@ -81,7 +81,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     at_append, violated = learner
     _check_fixed_inputs(at_append)
     trace: tuple[str, ...] = ()
-    first = 0
+    first_seed = 0
     diagram: DeferredDiagram | None = None
     for seed in seeds:
         trial = try_rule(at_append, seed)
@@ -93,7 +93,8 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
                 trace=trial.lines(),
                 diagram=trial.draw,
             )
-        trace, first = trace or tuple(trial.lines()), first or seed
+        trace = trace or tuple(trial.lines())
+        first_seed = first_seed or seed
         diagram = diagram or trial.draw
     try:
         grade_quiz(violated, _QUESTIONS, "violated", "")
@@ -102,7 +103,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
         raise
     lost = next(line for line in trace if line.startswith("lost"))
     return passed(
-        f"data loss with every seed, first with seed {first}: {lost.partition(', and')[0]}",
+        f"data loss with every seed, first with seed {first_seed}: {lost.partition(', and')[0]}",
         diagram=diagram,
     )
 

@@ -87,7 +87,8 @@ class TextReadHarness(Struct):
         """End the check, with the recorded steps as its trace."""
         change = self.last_change.get(key)
         before = f"after {change}" if change else f"{key!r} was never put:"
-        observed, diagram = f"{before} it {observed}", defer_writes(self.cluster, key)
+        observed = f"{before} it {observed}"
+        diagram = defer_writes(self.cluster, key)
         raise Rejected(observed, required, hint=hint, trace=self.steps, diagram=diagram)
 
 

@@ -78,7 +78,7 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
         )
     states = 0
     for seed in seeds:
-        if not states:
+        if not states:  # only with the first seed
             rule = _coerce_to_bool(clone_function(learner))
             if not _votes_twice(rule):
                 _check_restart(learner, seed)
@@ -129,8 +129,8 @@ def _copy_cell(cell: CellType) -> CellType:
 
 def _votes_twice(rule: Rule) -> bool:
     """Return whether the rule votes twice in one term even without a restart."""
-    me = Voter(2, "", 1, 1)
-    requests = [RequestVote(name, 2, 1, 1) for name in ("n2", "n3")]
+    me = Voter(term=2, voted_for="", last_index=1, last_term=1)
+    requests = [RequestVote(name, term=2, last_index=1, last_term=1) for name in ("n2", "n3")]
     return rule(me, requests[0]) and rule(replace(me, voted_for="n2"), requests[1])
 
 
@@ -178,9 +178,9 @@ def _model_check(rule: Rule) -> int:
 
 def _choose_hint(rule: Rule) -> str:
     """Return the hint key for the rule's mistake in comparing logs."""
-    me = Voter(5, "", 3, 3)
-    older_and_longer = rule(me, RequestVote("n2", 5, 4, 2))
-    older_and_shorter = rule(me, RequestVote("n2", 5, 2, 2))
+    me = Voter(term=5, voted_for="", last_index=3, last_term=3)
+    older_and_longer = rule(me, RequestVote("n2", term=5, last_index=4, last_term=2))
+    older_and_shorter = rule(me, RequestVote("n2", term=5, last_index=2, last_term=2))
     if older_and_longer and not older_and_shorter:
         return "prefers_longer_log"
     return "ignores_candidate_log" if older_and_shorter else "ignores_log_length"
@@ -222,9 +222,10 @@ def _sort_key(log: tuple[int, int]) -> tuple[int, int]:
 
 def _check_liveness(rule: Rule) -> None:
     """Check that the rule grants the votes without which no leader can be elected."""
-    me, repeated = Voter(5, "n2", 3, 3), RequestVote("n2", 5, 3, 3)
+    me = Voter(term=5, voted_for="n2", last_index=3, last_term=3)
+    repeated = RequestVote("n2", term=5, last_index=3, last_term=3)
     for is_pre in (False, True):
-        later = RequestVote("n3", 6, 3, 3, is_pre=is_pre)
+        later = RequestVote("n3", term=6, last_index=3, last_term=3, is_pre=is_pre)
         if not rule(me, later) and rule(replace(me, voted_for=""), later):
             observed = f"denied a vote in term 6 because of a vote in term 5: {_describe_request(me, later)}"
             _reject_vote(

@@ -13,31 +13,34 @@ from kvcourse.exercises.lesson07_reads.histories import (
 )
 
 HISTORIES = {
-    "A": (PriceCall("ann", "put", 12, 1, 4), PriceCall("bo", "get", 10, 2, 6)),
+    "A": (
+        PriceCall("ann", "put", 12, began=1, ended=4),
+        PriceCall("bo", "get", 10, began=2, ended=6),
+    ),
     "B": (
-        PriceCall("ann", "put", 12, 1, 2),
-        PriceCall("ann", "get", 10, 3, 4),
-        PriceCall("ann", "get", 12, 5, 6),
+        PriceCall("ann", "put", 12, began=1, ended=2),
+        PriceCall("ann", "get", 10, began=3, ended=4),
+        PriceCall("ann", "get", 12, began=5, ended=6),
     ),
     "C": (
-        PriceCall("ann", "put", 12, 1, 2),
-        PriceCall("bo", "get", 10, 3, 4),
-        PriceCall("bo", "get", 12, 5, 6),
+        PriceCall("ann", "put", 12, began=1, ended=2),
+        PriceCall("bo", "get", 10, began=3, ended=4),
+        PriceCall("bo", "get", 12, began=5, ended=6),
     ),
     "D": (
-        PriceCall("ann", "put", 12, 1, 2),
-        PriceCall("bo", "get", 12, 3, 4),
-        PriceCall("bo", "get", 10, 5, 6),
+        PriceCall("ann", "put", 12, began=1, ended=2),
+        PriceCall("bo", "get", 12, began=3, ended=4),
+        PriceCall("bo", "get", 10, began=5, ended=6),
     ),
     "E": (
-        PriceCall("ann", "put", 12, 1, 6),
-        PriceCall("bo", "get", 12, 2, 3),
-        PriceCall("cy", "get", 10, 4, 5),
+        PriceCall("ann", "put", 12, began=1, ended=6),
+        PriceCall("bo", "get", 12, began=2, ended=3),
+        PriceCall("cy", "get", 10, began=4, ended=5),
     ),
     "F": (
-        PriceCall("ann", "put", 12, 1),
-        PriceCall("bo", "get", 10, 2, 3),
-        PriceCall("bo", "get", 12, 5, 6),
+        PriceCall("ann", "put", 12, began=1),
+        PriceCall("bo", "get", 10, began=2, ended=3),
+        PriceCall("bo", "get", 12, began=5, ended=6),
     ),
 }
 

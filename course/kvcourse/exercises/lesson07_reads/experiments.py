@@ -5,9 +5,9 @@ from kvcourse.exercises.lesson07_reads.a_consistency_models import HISTORIES
 from kvcourse.exercises.lesson07_reads.histories import PriceCall, history_diagram, history_grid
 
 _EXAMPLE = (
-    PriceCall("bo", "put", 12, 1, 7),
-    PriceCall("ann", "get", 10, 2, 3),
-    PriceCall("ann", "get", 12, 4.5, 6),
+    PriceCall("bo", "put", 12, began=1, ended=7),
+    PriceCall("ann", "get", 10, began=2, ended=3),
+    PriceCall("ann", "get", 12, began=4.5, ended=6),
 )
 
 

@@ -113,7 +113,8 @@ def _find_anomalies(calls: Sequence[PriceCall]) -> list[PriceCall]:
 
 # Drawing.
 
-_LEFT, _RIGHT, _TOP, _ROW, _BAR_HEIGHT = 70, 700, 48, 46, 22
+_LEFT, _RIGHT, _TOP = 70, 700, 48
+_ROW, _BAR_HEIGHT = 46, 22
 _COLUMN, _GRID_ROW = 358, 32  # in a grid of histories
 
 

@@ -92,7 +92,8 @@ def random_history(rng: Random) -> list[Operation]:
         later = [moment for moment in moments if moment > idle_since[client]]
         if len(later) < 3:
             break
-        began, effect, ended = later[0], *sorted(rng.sample(later[1:5], 2))
+        began = later[0]
+        effect, ended = sorted(rng.sample(later[1:5], 2))
         moments = [moment for moment in moments if moment not in (began, effect, ended)]
         idle_since[client] = ended
         calls.append((effect, began, ended, client))
@@ -110,6 +111,7 @@ def _assign_results(rng: Random, calls: list[tuple[int, int, int, str]]) -> list
             written = b"%d" % (number + 1)
             is_refused = roll > 1 - _REFUSED_SHARE
             is_unknown = roll < _UNANSWERED_SHARE
+            # Half of the unanswered puts take effect.
             if not is_refused and (not is_unknown or rng.random() < 0.5):
                 value = written
             end = None if is_unknown else ended

@@ -163,7 +163,9 @@ class Election:
             raise NoLeaseError(f"{old} and {new} ran the job at the same time", old)
 
     def _check_token(self, tenure: Tenure) -> None:
-        name, token, newest = tenure.process.name, tenure.token, self._newest
+        name = tenure.process.name
+        token = tenure.token
+        newest = self._newest
         if type(token) is not int:
             raise TokenError(f"{name}'s token is a {type(token).__name__}")
         if newest is None or token > newest.token:
