@@ -207,7 +207,9 @@ def has_exited(pid):
 def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
     monkeypatch.setenv("KVCOURSE_TIMEOUT_FACTOR", "10")
     solved = read_solved_cells(lesson)
-    if number(lesson) == "16":  # the reference imports its components, which earns nothing
+    if number(lesson) == "16":
+        # The solution of 16d imports those of 16a to 16c, and imported solutions earn no points.
+        # Use the notebook's own definitions instead, as a student would.
         own = "components = {'publish': publish, 'client': ConfigClient, 'rollout': rollout}"
         solved = [own if "components = {" in source else source for source in solved]
         solved = [re.sub(r"from \S+\.a_publisher .*", "", source) for source in solved]

@@ -8,14 +8,14 @@ pytestmark = pytest.mark.usefixtures("sample_course")
 RIGHT = {"S3": "true-if", "S4": "false", "history": 1}
 
 
-def verdict(**change):
+def grade_with(**change):
     return grade("91a", (RIGHT | change,))
 
 
 def test_correct_answers_pass():
-    assert verdict()
-    assert verdict(S3=" True-If ", history=2)
-    assert verdict().text == "✓ PASS  91a\n  tried     3 of 3. Each by a command."
+    assert grade_with()
+    assert grade_with(S3=" True-If ", history=2)
+    assert grade_with().text == "✓ PASS  91a\n  tried     3 of 3. Each by a command."
 
 
 @pytest.mark.parametrize(
@@ -31,17 +31,17 @@ def test_correct_answers_pass():
     ],
 )
 def test_each_distractor_has_its_own_hint(change, hint_id):
-    result = verdict(**change)
+    result = grade_with(**change)
     assert not result
     assert result.hint_id == hint_id
 
 
 def test_a_rejection_never_prints_the_right_answer():
-    assert "true-if" not in verdict(S3="true").text
+    assert "true-if" not in grade_with(S3="true").text
 
 
 def test_open_placeholders_are_not_attempted():
-    result = verdict(S4=...)
+    result = grade_with(S4=...)
     assert result.status == "NOT ATTEMPTED"
     assert "open      S4" in result.text
 

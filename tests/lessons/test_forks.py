@@ -43,7 +43,8 @@ WITH_LIVE_PLAYER = [
 def test_later_cells_run_after_a_fork(path):
     require_for(path)
     notebook = read(path)
-    original, notebook.cells = notebook.cells, []
+    original = notebook.cells
+    notebook.cells = []
     for cell in original:
         notebook.cells.append(cell)
         if cell.cell_type == "code" and LIVE_PLAYER.search(cell.source):

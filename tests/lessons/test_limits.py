@@ -170,18 +170,18 @@ async def apply_change(js, bucket, fields, replicas):
         left = (await js.stream_info(f"KV_{bucket}")).state.messages
         if left == 5:
             return "removes nothing"
-        return "removes old values" if await reads(kv) else "removes everything"
+        return "removes old values" if await can_read_keys(kv) else "removes everything"
     except APIError as error:
         return "rejected" if "can not" in error.description else error.description
     finally:
         await js.delete_stream(f"KV_{bucket}")
 
 
-async def reads(kv):
+async def can_read_keys(kv):
     try:
-        return await kv.get("a") and await kv.get("b")
+        return bool(await kv.get("a") and await kv.get("b"))
     except KeyNotFoundError:
-        return None
+        return False
 
 
 @each_server

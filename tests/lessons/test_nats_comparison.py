@@ -21,6 +21,7 @@ from kvcore.cluster import Cluster, run_isolated
 from kvcore.cluster.programs import free_ports
 from kvcore.cluster.remote import run_and_close
 from kvcore.cluster.replicas import NoLeaderError
+from kvcore.limits import SECOND_NS
 from kvcourse.exercises.lesson18_real_nats.comparison import (
     EXPECTATIONS,
     NATS_VERSION,
@@ -106,17 +107,17 @@ def test_the_rows_name_cells_and_proofs_that_exist():
             assert name in ids, f"Update or delete {cell!r} in {table}."
 
 
-def topics(**asked) -> list[str]:
+def list_topics(**asked) -> list[str]:
     return list(expectations(**asked).index)
 
 
 def test_table_filters_and_columns():
     assert list(expectations().columns) == ["kvcore", f"nats-server {NATS_VERSION}"]
     assert list(expectations(why=True).columns[2:]) == ["why", "shown in"]
-    assert topics() == [row.topic for row in EXPECTATIONS]
-    assert expected("election").topic in topics(differing=True)
-    assert expected("discard").topic in topics(differing=False)
-    assert len(topics(differing=True)) + len(topics(differing=False)) == len(EXPECTATIONS)
+    assert list_topics() == [row.topic for row in EXPECTATIONS]
+    assert expected("election").topic in list_topics(differing=True)
+    assert expected("discard").topic in list_topics(differing=False)
+    assert len(list_topics(differing=True)) + len(list_topics(differing=False)) == len(EXPECTATIONS)
     with pytest.raises(LookupError, match="copies"):
         expected("weather")
 
@@ -170,14 +171,14 @@ def test_restart_durability(kind):
         await cluster.restart()
         js = (await cluster.connect()).jetstream()
         found = await (await js.key_value("disk")).keys()
-        return 200 - len(found), await remains(js, "brief")
+        return 200 - len(found), await describe_bucket(js, "brief")
 
     lost, memory = run_scenario(kind, 1, scenario)
     assert (str(lost) if lost else "none") == get_expected("kill", kind)
     assert memory == get_expected("memory", kind)
 
 
-async def remains(js, bucket):
+async def describe_bucket(js, bucket):
     try:
         keys = await (await js.key_value(bucket)).keys()
     except BucketNotFoundError:
@@ -200,7 +201,7 @@ def test_watcher_recovery_time_after_restart(kind):
         await until(connected(nc))
         clock = asyncio.get_running_loop().time  # virtual in the simulator
         began = clock()
-        await until(lambda: acked(kv))
+        await until(lambda: is_put_acked(kv))
         entry = await watcher.updates(timeout=HANG_S)
         assert entry.value == b"v"
         return clock() - began
@@ -230,7 +231,7 @@ def test_nats_server_syncs_every_two_minutes_and_kvcore_before_it_answers():
             return json.loads(got.read())["jetstream"]["config"]
 
     config = run_scenario("nats", 1, scenario, ("-m", str(port)))
-    minutes = config["sync_interval"] / 60e9
+    minutes = config["sync_interval"] / (60 * SECOND_NS)
     assert not config.get("sync_always", False)
     assert f"every {minutes:.0f} minutes" == get_expected("sync", "nats")
 
@@ -257,8 +258,8 @@ async def lost_quorum(cluster, kind):
     one, two = (name for name in THREE if name != leader)
     nc = await connect_to(cluster, leader)
     kv = await nc.jetstream(timeout=1).key_value("b")
-    await until(lambda: acked(kv))
-    assert await direct(nc) == "a value"
+    await until(lambda: is_put_acked(kv))
+    assert await try_direct_get(nc) == "a value"
     observed = {"leader": leader, "heartbeat": await longest_silence(nc)}
 
     await cluster.crash(one)
@@ -270,24 +271,24 @@ async def lost_quorum(cluster, kind):
     while observed["puts"][-1] == "unknown":
         observed["puts"].append(await try_put(kv))
     observed["quorum"] = time.monotonic() - last
-    observed["minority"] = await direct(nc)
+    observed["minority"] = await try_direct_get(nc)
 
     await cluster.restart(one)
     await cluster.restart(two)
     leader = await until(lambda: find_leader(cluster))
     kv = await (await connect_to(cluster, leader)).jetstream(timeout=1).key_value("b")
-    await until(lambda: acked(kv))
+    await until(lambda: is_put_acked(kv))
     await until(lambda: are_current(cluster))  # every replica knows the leader
     other = next(name for name in THREE if name != leader)
     kv = await (await connect_to(cluster, other)).jetstream(timeout=1).key_value("b")
     last = time.monotonic()
     await cluster.crash(leader)
-    await until(lambda: acked(kv))
+    await until(lambda: is_put_acked(kv))
     observed["election"] = time.monotonic() - last
     return observed
 
 
-async def acked(kv):
+async def is_put_acked(kv):
     return await try_put(kv) == "acked"
 
 
@@ -323,7 +324,7 @@ async def try_create_bucket(nc):
     return "created"
 
 
-async def direct(nc):
+async def try_direct_get(nc):
     try:
         answer = await nc.request("$JS.API.DIRECT.GET.KV_b.$KV.b.key", b"", timeout=2)
     except (NatsTimeoutError, NoRespondersError):
@@ -337,7 +338,7 @@ async def longest_silence(nc):
     for _ in range(60):
         answer = await nc.request("$JS.API.STREAM.INFO.KV_b", b"", timeout=5)
         replicas = json.loads(answer.data)["cluster"]["replicas"]
-        found = max([found, *(each["active"] / 1e9 for each in replicas)])
+        found = max([found, *(each["active"] / SECOND_NS for each in replicas)])
         await asyncio.sleep(0.05)
     return found
 
@@ -423,10 +424,10 @@ def test_kvcore_timeouts_match_table():
         observed = [await try_put(kv)]
         while observed[-1] == "unknown":
             observed.append(await try_put(kv))
-        quorum = (cluster.simulation.now - began) / 1e9
+        quorum = (cluster.simulation.now - began) / SECOND_NS
         others = [each for each in cluster.simulation.records if each.time >= began]
         campaign = next(each for each in others if each.kind == "election-timeout")
-        return leader, observed[-1], quorum, (campaign.time - began) / 1e9
+        return leader, observed[-1], quorum, (campaign.time - began) / SECOND_NS
 
     seen = [run_isolated(scenario, seed=seed, servers=3) for seed in (*range(1, 6), 1)]
     assert seen[0] == seen[-1]

@@ -8,6 +8,11 @@ from kvcore.cluster import run_isolated
 from kvcourse.exercises.lesson11_storage.experiments import draw_write_path
 
 
+def count_writes(picture):
+    """Return the number of writes in process memory, in the page cache and on disk."""
+    return [int(row[2]) for row in picture.table.rows]
+
+
 @pytest.mark.parametrize(("sync", "cached"), [("always", 0), ("interval", 2), ("never", 5)])
 def test_counts_writes_since_the_last_fsync(sync, cached):
     async def draw(cluster):
@@ -17,8 +22,8 @@ def test_counts_writes_since_the_last_fsync(sync, cached):
             await asyncio.sleep(45)
         return draw_write_path(cluster, "b", "n1")
 
-    rows = run_isolated(draw, seed=1, sync=sync).table.rows
-    assert [int(row[2]) for row in rows] == [0, cached, 5 - cached]
+    picture = run_isolated(draw, seed=1, sync=sync)
+    assert count_writes(picture) == [0, cached, 5 - cached]
 
 
 @pytest.mark.parametrize("sync", ["always", "interval"])
@@ -33,7 +38,7 @@ def test_memory_bucket_is_in_process_memory(sync, replicas):
         return draw_write_path(cluster, "b", "n1")
 
     picture = run_isolated(draw, seed=1, servers=replicas, sync=sync)
-    assert [int(row[2]) for row in picture.table.rows] == [5, 0, 0]
+    assert count_writes(picture) == [5, 0, 0]
     assert "kill -9 loses 5 writes" in picture.svg
 
 
@@ -53,7 +58,7 @@ def test_omits_writes_that_a_power_cut_lost(storage):
 
     kept, picture = run_isolated(draw, seed=2, sync="never")
     assert kept < 20
-    assert sum(int(row[2]) for row in picture.table.rows) == kept
+    assert sum(count_writes(picture)) == kept
 
 
 def test_draws_the_moment_before_a_power_cut():
@@ -68,4 +73,4 @@ def test_draws_the_moment_before_a_power_cut():
 
     picture = run_isolated(draw, seed=1, sync="interval")
     assert picture.alt.startswith("Before: ")
-    assert [int(row[2]) for row in picture.table.rows] == [0, 20, 0]
+    assert count_writes(picture) == [0, 20, 0]

@@ -23,14 +23,14 @@ from kvcore.verify.fault_run import fault_run
 GROUP = "KV_b"
 
 
-async def bucket(simulation, **options):
+async def create_bucket(simulation, **options):
     client = await simulation.connect(**options)
     return await client.jetstream().create_key_value(KeyValueConfig(bucket="b", replicas=3))
 
 
 async def split(simulation):
     """Partition the leader with one client, whose put the majority then overwrites."""
-    kv = await bucket(simulation, name="app")
+    kv = await create_bucket(simulation, name="app")
     await kv.put("colour", b"blue")
     leader = simulation.leader(GROUP)
     others = [name for name in simulation.hosts if name != leader]
@@ -123,7 +123,7 @@ def test_call_outcomes_are_ok_or_unknown(run):
 @pytest.mark.parametrize("name", ["app", "web app", 'Ann\'s "a|b", c'])
 def test_a_request_that_the_network_loses_is_shown(name):
     async def lost(simulation):
-        kv = await bucket(simulation, name=name)
+        kv = await create_bucket(simulation, name=name)
         simulation.partition([name], list(simulation.hosts))
         with pytest.raises(NatsTimeoutError):
             await kv.put("colour", b"red")
@@ -138,7 +138,7 @@ def test_a_request_that_the_network_loses_is_shown(name):
 
 def test_leader_confirms_leadership_before_read():
     async def read(simulation):
-        kv = await bucket(simulation, name="app")
+        kv = await create_bucket(simulation, name="app")
         await kv.put("colour", b"red")
         await asyncio.sleep(0.5)
         await kv.get("colour")
@@ -160,7 +160,7 @@ def test_incremental_reads_equal_full_read():
             await kv.put(f"key{number}", b"1")
 
     async def begin(simulation):
-        return asyncio.ensure_future(put(await bucket(simulation)))
+        return asyncio.ensure_future(put(await create_bucket(simulation)))
 
     with Simulation(3, seed=7) as simulation:
         task = simulation.run(begin(simulation))
@@ -181,7 +181,7 @@ def test_incremental_reads_equal_full_read():
 
 def test_a_forked_run_keeps_the_calls_that_came_before():
     async def puts(simulation):
-        kv = await bucket(simulation, name="app")
+        kv = await create_bucket(simulation, name="app")
         await kv.put("colour", b"blue")
         moment = simulation.elapsed
         await asyncio.sleep(0.1)
@@ -192,9 +192,9 @@ def test_a_forked_run_keeps_the_calls_that_came_before():
         moment = simulation.run(puts(simulation))
         reader = EventReader(simulation)
         reader.read()
-        at = moment // 1000
+        at = moment // limits.MICROSECOND_NS
         count = sum(event.at <= at for event in reader.recording.events)
-        with simulation.run(simulation.rewind(at * 1000)) as again:
+        with simulation.run(simulation.rewind(at * limits.MICROSECOND_NS)) as again:
             forked = reader.forked(again, at - 1, count)  # before the microsecond of the ack
             forked.read()
             state = state_after(event.change for event in forked.recording.events)
@@ -205,7 +205,7 @@ def test_a_forked_run_keeps_the_calls_that_came_before():
 
 def test_repeated_forks_at_the_first_step_keep_the_earlier_calls():
     async def start_put(simulation):
-        kv = await bucket(simulation, name="app")
+        kv = await create_bucket(simulation, name="app")
         put = asyncio.ensure_future(kv.put("colour", b"blue"))
         await asyncio.sleep(0.0001)
         since = simulation.now
@@ -217,7 +217,7 @@ def test_repeated_forks_at_the_first_step_keep_the_earlier_calls():
         reader.read()
         begin = reader.recording.begin
         for _ in range(2):
-            with simulation.run(simulation.rewind(begin * 1000)) as again:
+            with simulation.run(simulation.rewind(begin * limits.MICROSECOND_NS)) as again:
                 reader = reader.forked(again, begin - 1, 0)
                 reader.read()
             recording = reader.recording
@@ -235,7 +235,7 @@ def test_table_lists_server_status_and_roles(run):
 
 def test_saved_page_is_self_contained_and_escapes_values(tmp_path):
     async def put(simulation):
-        await (await bucket(simulation)).put("key", b"</script><b>")
+        await (await create_bucket(simulation)).put("key", b"</script><b>")
 
     with Simulation(3, seed=7) as simulation:
         simulation.run(put(simulation))
@@ -283,21 +283,26 @@ def test_a_fork_keeps_the_log_of_a_bucket_with_one_replica():
         reader.read()
         moment = simulation.elapsed
         with simulation.run(simulation.rewind(moment)) as again:
-            forked = reader.forked(again, moment // 1000, len(reader.recording.events))
+            forked = reader.forked(
+                again, moment // limits.MICROSECOND_NS, len(reader.recording.events)
+            )
             forked.read()
             state = state_after(event.change for event in forked.recording.events)
     assert state["groups"][GROUP]["values"] == {"colour": "blue"}
 
 
 def test_power_cut_loses_unsynced_entries():
+    def get_view(simulation, name):
+        return next(view for view in simulation.views(GROUP) if view.server == name)
+
     async def cut(simulation):
-        kv = await bucket(simulation)
+        kv = await create_bucket(simulation)
         for number in range(10):
             await kv.put(f"key{number}", b"1")
         name = next(name for name in simulation.hosts if name != simulation.leader(GROUP))
         simulation.power_cut(name)
         simulation.restart(name)
-        while not simulation.views(GROUP)[int(name[1]) - 1].role:
+        while get_view(simulation, name).role == "":  # until the replica has started
             await asyncio.sleep(0.0001)
         return name
 
@@ -305,9 +310,15 @@ def test_power_cut_loses_unsynced_entries():
         name = simulation.run(cut(simulation))
         reader = EventReader(simulation)
         reader.read()
-        view = next(view for view in simulation.views(GROUP) if view.server == name)
+        view = get_view(simulation, name)
+        leader = get_view(simulation, simulation.leader(GROUP))
     state = state_after(event.change for event in reader.recording.events)
-    assert state["groups"][GROUP]["replicas"][name]["last"] == view.last_index < 12
+    assert (
+        state["groups"][GROUP]["replicas"][name]["last"]
+        == view.last_index
+        < leader.last_index
+        == 12
+    )
     (loss,) = [event.text for event in reader.recording.events if event.kind == "loss"]
     assert loss.startswith(f"{name} has lost the end of its log (#")
 
@@ -315,14 +326,14 @@ def test_power_cut_loses_unsynced_entries():
 def test_rejected_vote_gives_reason():
     async def behind(simulation):
         """Make a lagging follower the only candidate after the leader crashes."""
-        kv = await bucket(simulation)
+        kv = await create_bucket(simulation)
         leader = simulation.leader(GROUP)
         late, other = (name for name in simulation.hosts if name != leader)
         simulation.partition([late])
         await kv.put("colour", b"blue")
         simulation.crash(leader)
         simulation.heal()
-        simulation.swap(other, election_timeout=lambda *_: 10**12)
+        simulation.swap(other, election_timeout=lambda *_: 1000 * limits.SECOND_NS)
         await asyncio.sleep(2)
         return late, other
 
@@ -365,7 +376,7 @@ def test_single_server_reverts_to_synced_value_after_power_cut():
 
 def test_values_match_bucket_after_committed_entries_are_lost():
     async def cut(simulation):
-        kv = await bucket(simulation)
+        kv = await create_bucket(simulation)
         for number in range(8):
             await kv.put("colour", b"old")
             await kv.put(f"key{number}", b"1")
@@ -408,7 +419,7 @@ def test_initial_state_includes_earlier_events(run):
 
 def test_closed_client_is_removed_from_diagram():
     async def close(simulation):
-        await (await bucket(simulation, name="app")).put("colour", b"blue")
+        await (await create_bucket(simulation, name="app")).put("colour", b"blue")
         other = await simulation.connect(name="other")
         await (await other.jetstream().key_value("b")).put("colour", b"red")
         for client in simulation.clients:
@@ -427,7 +438,7 @@ def test_closed_client_is_removed_from_diagram():
 
 def test_rejected_update_changes_no_value():
     async def writes(simulation):
-        kv = await bucket(simulation, name="app")
+        kv = await create_bucket(simulation, name="app")
         await kv.put("colour", b"blue")
         await kv.put("colour", b"red")
         with pytest.raises(KeyWrongLastSequenceError):
@@ -466,7 +477,7 @@ def test_fault_run_opens_at_violating_reply(monkeypatch, tmp_path):
 
 def test_reports_commit_without_quorum():
     async def main():
-        kv = await bucket(simulation, name="app")
+        kv = await create_bucket(simulation, name="app")
         leader = simulation.leader(GROUP)
         others = [name for name in simulation.hosts if name != leader]
         simulation.swap(leader, advance_commit=lambda matches, *_: max(matches))
@@ -505,8 +516,8 @@ def test_values_are_those_of_one_server_when_commits_conflict():
 
 def test_shows_watcher_notifications_for_puts_and_deletes():
     async def main():
-        kv = await bucket(simulation, name="app")
-        watcher = await (await bucket(simulation, name="screen")).watch("colour")
+        kv = await create_bucket(simulation, name="app")
+        watcher = await (await create_bucket(simulation, name="screen")).watch("colour")
         await kv.put("colour", b"blue")
         await kv.delete("colour")
         await asyncio.sleep(0.1)
@@ -524,7 +535,7 @@ def test_shows_watcher_notifications_for_puts_and_deletes():
 
 def test_rejected_vote_follows_its_request():
     async def main():
-        kv = await bucket(simulation, name="app")
+        kv = await create_bucket(simulation, name="app")
         leader = simulation.leader(GROUP)
         late, other = (name for name in simulation.hosts if name != leader)
         simulation.partition([late], [leader, other, "app"])
@@ -556,7 +567,7 @@ def describe_failover(fail, revive):
     """Return the event texts of a run in which the leader, n1, fails and comes back."""
 
     async def main():
-        await (await bucket(simulation)).put("a", b"1")
+        await (await create_bucket(simulation)).put("a", b"1")
         fail(simulation, "n1")
         await asyncio.sleep(1)
         revive(simulation, "n1")
@@ -639,9 +650,9 @@ def test_state_survives_trace_eviction(monkeypatch, run):
 
 def test_clients_get_new_inboxes_after_rewind():
     with Simulation(3, seed=7) as simulation:
-        simulation.run(bucket(simulation))
+        simulation.run(create_bucket(simulation))
         with simulation.run(simulation.rewind(simulation.elapsed)) as again:
-            again.run(bucket(again))
+            again.run(create_bucket(again))
             old, new = (sim.requests()[0].reply_to.split(".")[1] for sim in (simulation, again))
     assert old != new
 
