@@ -201,10 +201,8 @@ class Driver:
         """Pass data from a peer to the node."""
         self._handle_event(PeerData(peer, data))
         self._peer_bytes[peer] = self._peer_bytes.get(peer, 0) + len(data)
-        if (
-            self._peer_bytes[peer] >= limits.MAX_INPUT_PER_ITERATION_BYTES
-            and self.links is not None
-        ):
+        is_over_budget = self._peer_bytes[peer] >= limits.MAX_INPUT_PER_ITERATION_BYTES
+        if is_over_budget and self.links is not None:
             self.links.set_paused(peer, paused=True)
 
     def on_peer_behind(self, peer: str, *, is_behind: bool) -> None:

@@ -24,14 +24,14 @@ SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     "limits.INSTALL_STALL_NS": (0, SECOND_NS),
     "limits.MAX_LOG_KEPT_ENTRIES": (2, 4, 16),
     "limits.MIN_LOG_KEPT_BYTES": (200, 2000),
-    "node.consensus.groups._EARLY_MESSAGES_COUNT": (1,),
-    "node.consensus.log_store._TRIM_MIN_BYTES": (100, 1000),
-    "node.consensus.log_store._TRIM_MIN_COUNT": (1, 2, 8),
+    "node.consensus.groups._MAX_EARLY_MESSAGES": (1,),
+    "node.consensus.log_store._MIN_TRIM_BYTES": (100, 1000),
+    "node.consensus.log_store._MIN_TRIM_ENTRIES": (1, 2, 8),
     # Storage.
     "limits.MIN_COMPACTION_BYTES": (KIB, 4 * KIB),
     "limits.DISK_MARGIN_BYTES": (100, 2 * KIB),
     "limits.DISK_RESERVE_BYTES": (100, 2 * KIB),
-    "limits.MAX_LOG_FILE_BYTES": (600, 4 * KIB),
+    "limits.LOG_FILE_BYTES": (600, 4 * KIB),
     "node.disk_space.FULL_CLEAR_BYTES": (1, 2 * KIB),
     "node.disk_space.LOW_SPACE_BYTES": (1,),
     "storage.appendfile.COMPACTION_RATIO": (0, 1),
@@ -73,7 +73,6 @@ _SEED_NAMES = {
     "limits.MAX_HEARTBEATS_PER_FRAME": "limits.HEARTBEATS_PER_FRAME_COUNT",
     "limits.MAX_INSTALL_CHUNK_BYTES": "limits.INSTALL_CHUNK_BYTES",
     "limits.MAX_INTEREST_PER_ITERATION": "limits.INTEREST_PER_ITERATION_COUNT",
-    "limits.MAX_LOG_FILE_BYTES": "limits.LOG_FILE_BYTES",
     "limits.MAX_LOG_KEPT_ENTRIES": "limits.LOG_KEPT_COUNT",
     "limits.MAX_REPLIES_PER_ITERATION_BYTES": "limits.REPLIES_PER_ITERATION_BYTES",
     "limits.MAX_REQUESTS_PER_ITERATION": "limits.REQUESTS_PER_ITERATION_COUNT",
@@ -81,6 +80,9 @@ _SEED_NAMES = {
     "limits.MAX_SEARCHED_PER_STEP": "limits.SEARCH_SLICE_COUNT",
     "limits.MIN_COMPACTION_BYTES": "limits.COMPACT_FLOOR_BYTES",
     "limits.MIN_LOG_KEPT_BYTES": "limits.LOG_KEPT_MIN_BYTES",
+    "node.consensus.groups._MAX_EARLY_MESSAGES": "node.consensus.groups._EARLY_MESSAGES_COUNT",
+    "node.consensus.log_store._MIN_TRIM_BYTES": "node.consensus.log_store._TRIM_MIN_BYTES",
+    "node.consensus.log_store._MIN_TRIM_ENTRIES": "node.consensus.log_store._TRIM_MIN_COUNT",
 }
 
 

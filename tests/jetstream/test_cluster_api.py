@@ -298,10 +298,10 @@ def test_standalone_server_rejects_cluster_requests():
 
 
 def test_stream_leader_subscribes_to_stream_endpoints(api):
-    verbs = api.core.stream_subscriptions("KV_1")
-    assert "$JS.API.STREAM.INFO.KV_1" in verbs
-    assert "$JS.API.CONSUMER.CREATE.KV_1.>" in verbs
-    assert "$JS.API.STREAM.CREATE.KV_1" not in verbs
+    subjects = api.core.stream_subscriptions("KV_1")
+    assert "$JS.API.STREAM.INFO.KV_1" in subjects
+    assert "$JS.API.CONSUMER.CREATE.KV_1.>" in subjects
+    assert "$JS.API.STREAM.CREATE.KV_1" not in subjects
 
 
 @pytest.mark.parametrize(

@@ -162,9 +162,8 @@ def test_follower_gets_one_part_of_large_message_per_iteration():
     part = make_append(entries=entries[:1], commit=2)
     assert [limit.fit(to, large, match=0) for to in ("n2", "n2", "n3")] == [part, None, part]
     assert limit.is_partial(reply)
-    limit.fit(
-        "n2", make_append(previous_index=2), match=2
-    )  # a heartbeat, which gets the same reply
+    # A heartbeat, which gets the same reply.
+    limit.fit("n2", make_append(previous_index=2), match=2)
     assert not limit.is_partial(reply)
 
 

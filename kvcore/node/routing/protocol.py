@@ -344,11 +344,8 @@ def _validate_slice(chunk: OriginBatch) -> None:
     for message in chunk.messages:
         if not previous_seq < message.seq <= _MAX_COUNTER or message.time < 0:
             raise FrameError("copied message has an invalid sequence or time")
-        if (
-            not 0
-            < len(message.subject.encode("utf-8", "surrogateescape"))
-            <= limits.MAX_SUBJECT_BYTES
-        ):
+        subject_bytes = len(message.subject.encode("utf-8", "surrogateescape"))
+        if not 0 < subject_bytes <= limits.MAX_SUBJECT_BYTES:
             raise FrameError("copied message has an invalid subject length")
         previous_seq = message.seq
 
