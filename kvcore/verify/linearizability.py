@@ -320,7 +320,7 @@ def _partition_by_key(operations: Sequence[Operation]) -> dict[str, list[Operati
             end = min(_end_time(op), revision_times.since(op.key, op.revision))
             by_key[op.key][-1] = replace(op, ended=end)
         revision = op.expected if op.kind == "update" else op.revision
-        if revision and revision_times.is_new(op.key, revision):
+        if revision and revision_times.claim(op.key, revision):
             value = op.value if op.kind == "get" else None
             began = earliest.get(value, 0) if value is not None else 0
             end = revision_times.since(op.key, revision)
@@ -351,10 +351,10 @@ class _RevisionTimes:
     def since(self, key: str, revision: int) -> Nanos:
         """Return when the revision was first known to exist, or -1 if another key has it."""
         if self._key_by_revision.get(revision, key) != key:
-            return -1
+            return -1  # an impossible end time: two keys cannot share a revision
         return self._since[bisect_right(self._revisions, -revision) - 1]
 
-    def is_new(self, key: str, revision: int) -> bool:
+    def claim(self, key: str, revision: int) -> bool:
         """Return True the first time it is called for a revision without a completed write."""
         is_new = (key, revision) not in self._accounted_for
         self._accounted_for.add((key, revision))

@@ -343,6 +343,7 @@ def test_subject_page_size_is_bounded(monkeypatch, step):
         assert answer["total"] == 1_500
         found += answer["state"]["subjects"]
         limit += answer["limit"]
+        # Clients advance by each page's "limit", so only the last page may overstate its size.
         assert limit == len(found) or limit > len(found) == 1_500
     assert found == server.node.streams["KV_b"].messages.find_candidates(())
 

@@ -26,7 +26,8 @@ from tests.support.require import program
 from tests.support.wait import eventually
 
 KINDS = ("kvcore", "nats-server")
-# For a test of one server at a time. On nats-server, it can't detect a regression in kvcore.
+# Runs a test once per kind of server. The nats-server run can't detect a regression in kvcore,
+# so `repeat` leaves it to `make test-repeats`.
 KIND_PARAMS = ("kvcore", pytest.param("nats-server", marks=[pytest.mark.nats, pytest.mark.repeat]))
 
 

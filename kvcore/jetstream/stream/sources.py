@@ -189,7 +189,10 @@ def read_origin_batch(  # noqa: PLR0917 - shared by local and remote origins
     ahead: int,
     most: int = MAX_COPIES_PER_ITERATION,
 ) -> OriginBatch:
-    """Read the next batch of matching messages from an origin, starting at sequence `ahead`."""
+    """Read the next batch of matching messages from an origin, starting at sequence `ahead`.
+
+    `incarnation` and `after`, the last sequence copied, only label the batch.
+    """
     matches_filters = compile_matcher(filters)
     start = max(ahead, messages.first_seq)
     batch: list[StoredMessage] = []

@@ -90,9 +90,9 @@ class Channel:
         self.in_flight = 0
         self.on_drain: Callable[[], None] = lambda: None
         self.on_held: Callable[[], None] = lambda: None  # called if a chunk must wait
-        self.tap: Tap = _no_tap
-        self.observer: Tap = _no_tap
-        self.reports_held = False  # the observer sees a held chunk like a blocked one
+        self.tap: Tap = _no_tap  # sees data that arrives or is stopped in flight
+        self.observer: Tap = _no_tap  # also sees closes, and data that cannot leave the sender
+        self.reports_held = False  # tell the observer that data sent while held has not arrived
 
     def send(self, data: bytes | None) -> None:
         """Send data, or signal end of stream if `data` is None."""

@@ -27,6 +27,7 @@ from kvcourse.exercises.lesson06_partitions.scenarios import (
 ANSWERS = (ACKED, ERROR, UNKNOWN)
 SIMULATION_SEED = 4
 
+# For each write in `run_six_writes`: (right answer, {wrong answer: hint key}).
 _WRITES: dict[str, tuple[str, dict[object, str]]] = {
     "w1": (UNKNOWN, {ACKED: "expects_minority_ack", ERROR: "expects_refusal_across_partition"}),
     "w2": (ACKED, {ERROR: "overlooks_majority", UNKNOWN: "overlooks_majority"}),
