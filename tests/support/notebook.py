@@ -5,10 +5,8 @@ import os
 import tempfile
 
 import nbformat
-from traitlets.config import Config
 
 from kvcore.lessons import COURSE
-from kvcore.portable import choose_kernel_transport
 from scripts.outputs import create_client
 from tests.support.wait import HANG_S
 
@@ -23,7 +21,6 @@ def run(notebook: nbformat.NotebookNode, **environment: str) -> nbformat.Noteboo
             timeout=HANG_S,
             allow_errors=True,
             resources={"metadata": {"path": str(COURSE)}},
-            config=Config({"KernelManager": choose_kernel_transport()}),
         )
         env = dict(os.environ, KVCORE_BACKEND="sim", KVCOURSE_PROGRESS="off")
         env |= {"JUPYTER_RUNTIME_DIR": scratch, **environment}

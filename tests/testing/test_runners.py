@@ -7,7 +7,9 @@ import sys
 from pathlib import Path
 
 import pytest
+from nbformat.v4 import new_code_cell, new_notebook
 
+from scripts.outputs import create_client
 from tests.support.environments import ROOT
 
 pytestmark = pytest.mark.slow
@@ -105,11 +107,8 @@ def test_timeline_option_prints_passing_and_failing_runs(tmp_path):
 
 
 def test_notebook_shows_a_stable_report_and_keeps_its_cluster(tmp_path):
-    from nbclient import NotebookClient
-    from nbformat.v4 import new_code_cell, new_notebook
-
     notebook = new_notebook(cells=[new_code_cell(source) for source in [*CELLS, CELLS[1] + " #"]])
-    NotebookClient(notebook, allow_errors=True).execute(cwd=tmp_path)
+    create_client(notebook, allow_errors=True).execute(cwd=tmp_path)
     [report], [shown, _], [raised], [put], [second] = (cell.outputs for cell in notebook.cells[1:])
     assert "app-kill app1" in report.data["text/plain"]
     assert report.data == second.data
