@@ -12,7 +12,8 @@ from kvcore.jetstream.commands import (
     UpdateStream,
 )
 from kvcore.jetstream.meta import Meta, Quota
-from kvcore.jetstream.placement import PlacementCandidate, PlacementView
+from kvcore.jetstream.placement import PlacementCandidate, PlacementView, place_replicas
+from kvcore.jetstream.stream.config import StreamConfig
 from kvcore.jetstream.stream.outcome import (
     CommandRejected,
     MetaOutcome,
@@ -210,6 +211,18 @@ def test_replicas_are_placed_on_least_loaded_servers():
     rig.delete("E")
     rig.create("G")
     assert rig.peers("G") == ["n2"]
+
+
+def test_placement_ranks_disk_level_after_silent_and_joining_but_before_replica_count():
+    places = [
+        PlacementCandidate("silent", is_silent=True),
+        PlacementCandidate("joining", is_joining=True),
+        PlacementCandidate("full", disk_rank=2),
+        PlacementCandidate("nearly full", disk_rank=1),
+        PlacementCandidate("busy", replica_count=9),
+    ]
+    chosen = place_replicas(StreamConfig(name="A", num_replicas=5), places)
+    assert chosen == ("busy", "nearly full", "full", "joining", "silent")
 
 
 def test_placement_accounts_for_concurrent_creates():
