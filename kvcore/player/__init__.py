@@ -4,6 +4,7 @@ Notebooks open it with `kvcore.lab.player`. Only `widget.py` needs Jupyter.
 
     events.py         converts the simulator's trace to player events
     calls.py          does the same for client traffic
+    reconnections.py  decides which reconnections move a client
     call_text.py      describes client calls
     message_text.py   describes messages
     bucket.py         computes a bucket's values from applied entries

@@ -21,6 +21,7 @@ class ClientRecord:
         timeout: The timeout, in seconds, of its latest request about a bucket.
         connections: The time of each connection, and the URLs that the client could then use,
             beginning with its own server. A final item without URLs means that the client closed.
+        inherited_inboxes: After a rewind, the `inboxes` of the client that this one copies.
     """
 
     def __init__(self, client: Client, options: Mapping[str, Any], network: Network) -> None:
@@ -28,6 +29,7 @@ class ClientRecord:
         self.options = {name: value for name, value in options.items() if not callable(value)}
         self.timeout: float = _JETSTREAM_TIMEOUT_SECONDS
         self.connections: list[tuple[Nanos, list[str]]] = []
+        self.inherited_inboxes: tuple[str, ...] = ()
         self._inbox = ""  # nats-py forgets it when the client closes
         self._network = network
         self._watch(client)
@@ -37,6 +39,12 @@ class ClientRecord:
         """The client's label in diagrams, or "" if it has neither a name nor a request yet."""
         inbox = get_inbox(self.client) or self._inbox
         return self._network.traffic.name_of_inbox(inbox) or self.options.get("name", "")
+
+    @property
+    def inboxes(self) -> tuple[str, ...]:
+        """The prefixes of the reply subjects of the client's requests, also before a rewind."""
+        inbox = get_inbox(self.client) or self._inbox
+        return (*self.inherited_inboxes, inbox) if inbox else self.inherited_inboxes
 
     @property
     def is_open(self) -> bool:
