@@ -57,7 +57,7 @@ REQUIREMENTS = {
         "memory_bucket": "The servers restarted, and the bucket forgot both the lease and its revisions. Where must it store them?",
         "too_few_replicas": "One server is down, and the bucket accepts no writes. How many replicas leave a majority after one failure?",
         "never_leads": "The key was free, but no process called job.start. Does your create succeed, or does an except clause hide an error?",
-        "never_sleeps": "Your loop sends its next request immediately. Does every path through it sleep, including the one after an error? Unlike `await asyncio.sleep`, `time.sleep` lets no virtual time pass.",
+        "never_sleeps": "Your loop sends its next request immediately. Does every path through it sleep, including the one after an error?",
         "leads_without_lease": "A process started the job although its last write was not acknowledged. A read doesn't show how much of a lease is left. Which reply proves that you hold it?",
         "unconditional_acquire": "A standby overwrote a valid lease. Which method writes only if the key does not exist?",
         "unconditional_renewal": "A former leader's renewal overwrote its successor's lease. Which revision must still be the latest when you renew?",
