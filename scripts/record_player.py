@@ -23,6 +23,8 @@ FRAME_MS = 160
 # The script sets the pace, so the player gets no animation frames.
 START_SCRIPT = """() => {
     player.requestFrame = () => {};
+    player.clicks = [0]; // as in a live run, only repetitions are fast-forwarded
+    player.updateSteps();
     player.jump(player.steps.findIndex((step) => step.kind === "fault"));
     player.play();
 }"""

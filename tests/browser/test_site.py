@@ -105,6 +105,7 @@ def test_home_page_animates_and_links_to_first_lesson(site, page, screenshots):
     assert page.locator(".lessons td:empty").count() == 0, "a lesson has no topics"
     moment = page.frame_locator("#split").locator(".now")
     moment.wait_for()
+    assert page.frame_locator("#split").locator('[data-key="client ann"]').count() == 1
     shown = moment.inner_text()
     page.wait_for_function(
         """shown => document.getElementById("split").contentDocument
