@@ -35,17 +35,23 @@ class AppendLimit:
             self.unfinished[to] = message
             if spent >= limits.MAX_APPEND_BYTES:
                 return None
+
+        # Skip the entries that the follower has acknowledged, or it would get the first part
+        # forever.
         is_large = spent + sum(ENTRY_BYTES + len(e.data) for e in entries) > limits.MAX_APPEND_BYTES
         if is_large and (skipped := min(match - previous, len(entries))) > 0:
             term = entries[skipped - 1].term
             previous, entries = previous + skipped, entries[skipped:]
             message = replace(message, previous_index=previous, previous_term=term, entries=entries)
+
+        # The first entry is sent even if it exceeds the budget, because an entry can't be split.
         for count, entry in enumerate(entries):
             spent = self._spent_bytes[to] = spent + ENTRY_BYTES + len(entry.data)
             if count and spent > limits.MAX_APPEND_BYTES:
                 self._cuts.add((to, previous + count))
                 commit = min(message.commit, previous + count)
                 return replace(message, entries=entries[:count], commit=commit)
+
         if has_entries:
             del self.unfinished[to]
         self._cuts.discard((to, previous + len(entries)))

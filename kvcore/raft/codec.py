@@ -25,6 +25,7 @@ def decode_message(data: bytes) -> Message:
     body = data[_CRC_BYTES:]
     if crc32(body).to_bytes(_CRC_BYTES) != data[:_CRC_BYTES]:
         raise CodecError("Raft message has a wrong checksum")
+
     message = _CODEC.decode(body)
     if not message.sender:
         raise CodecError("Raft message has no sender")

@@ -271,6 +271,7 @@ class CustomRaft(Raft):
         self._settled_term = state.hard.term  # its campaigns up to this term are over
         self._wanted_commit = state.commit
         self._consensus: Consensus | None = None
+
         if state.log.first != 1:
             raise CustomCodeError("custom consensus can't use a log that kvcore's Raft compacted")
         if state.members.voters and not state.hard.is_recovering:
@@ -298,11 +299,13 @@ class CustomRaft(Raft):
         member.now = member.last_contact[message.sender] = now
         if self._consensus is None:
             return
+
         if isinstance(message, AppendReply) and message.is_success and message.term == self.term:
             is_partial = self._limit.is_partial(message)
             self._advance_match(message.sender, message.index)
             if is_partial:
                 return
+
         if self.role is Role.LEADER and message.term > self.term:
             member.report("step-down", reason="saw a higher term")  # in case it steps down now
         with custom_code(NotLeader):
@@ -340,6 +343,7 @@ class CustomRaft(Raft):
         deadline = self.deadline()
         if self._consensus is None or deadline is None or now < deadline:
             return
+
         self._member.report("campaign", reason="timer")  # in case it campaigns now
         with custom_code(NotLeader):
             self._consensus.on_timer(now)
@@ -390,9 +394,11 @@ class CustomRaft(Raft):
             if not isinstance(output, Output):
                 raise CustomCodeError(f"ready() returned {output!r}, not an Output")
             self._apply_output(output, leader or "")
+
         ready = next_ready(self._member)
         if ready is None and self.role is Role.LEADER and not was_leader:
             return self.ready()  # Collect the no-op that `_update_role` has just proposed.
+
         if ready is None:
             self._limit.reset_budgets()
         self._outputs = 0 if ready is None else self._outputs + 1
@@ -405,6 +411,7 @@ class CustomRaft(Raft):
         """Validate the custom class's output and copy it into the Raft state."""
         member, state = self._member, self._member.state
         _check_output(output, leader)
+
         hard = output.hard_state or state.hard
         if hard.term < state.hard.term:
             text = f"the term decreased from {state.hard.term} to {hard.term}"
@@ -412,6 +419,7 @@ class CustomRaft(Raft):
         if (vote := (hard.term, hard.voted_for or "")) != (state.hard.term, state.hard.voted_for):
             hard = state.hard.with_vote(*vote)
             member.state = replace(state, hard=hard, is_hard_written=False)
+
         if output.entries:
             self._write(tuple(output.entries))
         for addressed in output.messages:
@@ -457,6 +465,7 @@ class CustomRaft(Raft):
             raise CustomCodeError(f"{text}; expected the server to adopt term {term} first")
         if first <= state.delivered:
             raise CustomCodeError(f"entry {first} is already applied and can't be replaced")
+
         truncate_and_append(member, first - 1, entries)
         self._proposed = 0
 
@@ -467,6 +476,9 @@ class CustomRaft(Raft):
             text = f"`commit` is {index}, but the log ends at {state.log.last_index}"
             text += f"; expected at most {state.log.last_index}"
             raise CustomCodeError(text, "commit_beyond_log")
+
+        # A custom leader may count its own entries before their fsync, so remember its commit index
+        # and follow it as the entries become durable.
         self._wanted_commit = max(self._wanted_commit, index)
         durable = min(self._wanted_commit, state.persisted)
         if durable > state.commit:
@@ -474,6 +486,9 @@ class CustomRaft(Raft):
 
     def _update_role(self, leader: str) -> None:
         member, state = self._member, self._member.state
+
+        # The interface has no role, so infer it. A leader that steps down still has its own vote,
+        # and `_settled_term` keeps it from looking like a candidate.
         role = Role.FOLLOWER
         if leader == state.server:
             role = Role.LEADER
@@ -483,6 +498,7 @@ class CustomRaft(Raft):
             role = Role.CANDIDATE
         if (role, leader) == (state.role, state.leader):
             return
+
         member.state = replace(state, role=role, leader=leader, term_start=0, progress=())
         if role is Role.LEADER:
             next_index = state.log.last_index + 1

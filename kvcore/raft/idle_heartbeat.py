@@ -23,6 +23,8 @@ def prepare_heartbeat(member: Member) -> tuple[IdleHeartbeat, tuple[str, ...]]:
     """Return the idle heartbeat and its recipients; send AppendEntries to the other followers."""
     state = member.state
     assert state.role is Role.LEADER, "only a leader sends heartbeats"
+
+    # Some pending work is kept outside `State`, so comparing states is not enough.
     if (
         member.heartbeat_cache.state is not state
         or member.needs_flush
@@ -40,6 +42,7 @@ def prepare_heartbeat(member: Member) -> tuple[IdleHeartbeat, tuple[str, ...]]:
         member.heartbeat_cache = HeartbeatCache(
             state, IdleHeartbeat(state.hard.term, log.last_index, log.last_term), caught_up
         )
+
     cache = member.heartbeat_cache
     for progress in state.progress:
         if progress.name not in cache.names:

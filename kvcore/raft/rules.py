@@ -43,6 +43,7 @@ def advance_commit(matches: tuple[int, ...], log: Log, term: int, commit: int) -
     terms are committed only indirectly, by a later entry (Raft §5.3, §5.4.2).
     """
     assert matches, "a group needs at least one voter"
+    # In descending order, the first n // 2 + 1 voters are a majority, and all have this entry.
     on_majority = sorted(matches, reverse=True)[len(matches) // 2]
     if on_majority > commit and log.term(on_majority) == term:
         return on_majority

@@ -190,6 +190,8 @@ def recover_state(
         assert entry.index == first + offset, f"expected entry {first + offset}, got {entry.index}"
         assert entry.term <= hard.term, f"entry {entry.index} is from a future term"
     assert first - 1 <= applied <= last, f"applied {applied} is not in the log {first}..{last}"
+
+    # The commit index is not persisted (Raft Figure 2), but every applied entry was committed.
     raft_log = Log(first, log, hard.members or Members((server,)))
     members_index = raft_log.last_change(last)
     members = raft_log.members_at(last)
@@ -204,6 +206,7 @@ def recover_state(
         written=last,
         delivered=applied,
     )
+
     if state.is_alone and not hard.is_recovering:
         # A sole voter is its own majority, so its whole log is committed. It becomes leader as soon
         # as its vote is durable.

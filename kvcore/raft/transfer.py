@@ -25,6 +25,7 @@ def start_transfer(member: Member, to: str, now: Nanos) -> None:
     state = member.state
     if state.role is not Role.LEADER:
         raise NotLeader(state.leader)
+
     progress = member.progress_of(to)
     if progress is not None and to in state.members.voters:
         member.state = replace(state, transfer=Transfer(to))
@@ -39,6 +40,8 @@ def maybe_send_timeout_now(member: Member, progress: Progress) -> None:
     transfer = member.state.transfer
     if transfer is None or transfer.is_sent or transfer.to != progress.name:
         return
+
+    # With a shorter log, the successor could lose the election (Raft §5.4.1).
     if progress.quorum_match == member.state.log.last_index:
         member.send(progress.name, TimeoutNow(member.state.server, member.state.hard.term))
         member.state = replace(member.state, transfer=replace(transfer, is_sent=True))
