@@ -14,6 +14,7 @@ def describe_entry(entry: Entry) -> str:
         command = decode(entry.data)
     except CommandDecodeError:
         return "?"
+
     if not isinstance(command, Publish):
         return split_camel_case(type(command).__name__)
     key, value = describe_key(command.subject), describe_value(command)

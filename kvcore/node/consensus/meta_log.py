@@ -81,11 +81,13 @@ class MetaLog:
         if is_converted and standalone.has_streams(self.machine, state):
             self._record_identity()
             return state
+
         has_abandoned_bootstrap = cluster is None and not state.members.voters
         if is_converted or has_abandoned_bootstrap:
             delete_orphans(self._stores, (), state.delivered, self._tracer)
             destroy(keys.META_GID, self._stores[FILE], self._stores[FILE])
             state, self.machine = self._load()
+
         if cluster is not None and cluster.members:
             self._record_identity(derive_cluster_id(cluster.name, *cluster.members))
         return state
@@ -120,6 +122,8 @@ class MetaLog:
         self.group = self._create_group(
             load_state(gid, name, durable, durable, may_have_lost_state=True)
         )
+
+        # Until the log is recovered, assume that any group may have had a replica on the lost disk.
         self._set_max_lost_gid(_MAX_GID)
         self.group.wake()
 

@@ -113,12 +113,14 @@ class GroupTrace:
         """Record the trace events of a `Ready` before it is processed."""
         if not self._is_enabled or not self._select_recorder(raft):
             return
+
         record_event, term = self._record_event, raft.term
         self._record_role(raft)
         hard = ready.hard
         if hard is not None and hard.voted_for and (hard.term, hard.voted_for) != self._vote:
             self._vote = hard.term, hard.voted_for
             record_event("vote", term=hard.term, to=hard.voted_for)
+
         if ready.truncate_from is not None:
             record_event("truncate", **{"from": ready.truncate_from, "term": term})
             # A swapped-in rule can commit entries that are truncated later.
@@ -127,6 +129,7 @@ class GroupTrace:
             self._commit = 0
             self.record_reset("wipe", Log(), 0)
         self._record_appends(ready.entries)
+
         if raft.commit > self._commit:
             self._commit = raft.commit
             record_event("commit", index=raft.commit)
@@ -143,6 +146,7 @@ class GroupTrace:
             self._record_detail("voters", names=" ".join(self._voters))
         if (role, term) == (self._role, self._term):
             return
+
         if role in {Role.PRE_CANDIDATE, Role.CANDIDATE} and self._role is Role.FOLLOWER:
             cause = reasons.get("campaign", {})
             if cause.get("reason") == "timer":
@@ -150,6 +154,7 @@ class GroupTrace:
                 self._record_event("election-timeout", term=term, **cause)
             else:
                 self._record_event("campaign", term=term, **cause)
+
         if self._role is None:  # the log as recovered at startup
             self._record_event("log", last=raft.last_index, commit=raft.commit, **self._storage)
         if self._role is Role.LEADER:
@@ -164,6 +169,7 @@ class GroupTrace:
         self._record_role(raft)
         if raft.role is Role.LEADER:
             return
+
         is_follower = raft.role is Role.FOLLOWER
         deadline = raft.deadline() if is_follower else raft.election_deadline()
         if deadline is not None and deadline != self._deadline:

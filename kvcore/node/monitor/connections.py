@@ -71,6 +71,7 @@ class ConnectionReports:
             raise MonitorQueryError(f"invalid sorting option: {order}")
         if state != "open":
             raise MonitorQueryError(f"can't show {state} connections: only open ones are kept")
+
         selected: Iterable[Client] = self._broker.clients.values()
         total = len(self._broker.clients)
         if cid := query.number("cid"):
@@ -80,6 +81,7 @@ class ConnectionReports:
             total = len(selected)
         if order in _SORT_KEYS:
             selected = sorted(selected, key=_SORT_KEYS[order])
+
         offset, limit = query.offset, query.limit(limits.MAX_MONITOR_CONNECTIONS)
         budget = _SubscriptionBudget()
         rows = [
@@ -117,6 +119,7 @@ class ConnectionReports:
             "out_bytes": session.out_bytes,
             "subscriptions": len(session.subscriptions),
         }
+
         labels = {"name": options.name, "lang": options.lang, "version": options.version}
         document |= {name: text for name, text in labels.items() if text}
         if query.flag("auth"):
@@ -141,6 +144,7 @@ class ConnectionReports:
         test = query.text("test")
         if test and (has_wildcard(test) or not is_valid_subject(test)):
             raise MonitorQueryError(f"invalid test subject, must be valid publish subject: {test}")
+
         offset, limit = query.offset, query.limit(limits.MAX_MONITOR_SUBSCRIPTIONS)
         count = self._broker.stats.subscriptions
         document: dict[str, object] = {
@@ -151,6 +155,7 @@ class ConnectionReports:
             "offset": offset,
             "limit": limit,
         }
+
         if query.flag("subs"):
             if query.text("acc") not in ("", ACCOUNT):
                 selected, total = [], 0

@@ -64,6 +64,7 @@ class HealthCheck:
         labels = {"account": account}
         if account not in ("", ACCOUNT):
             return 404, "ACCOUNT", f'JetStream account "{account}" not found', labels
+
         if not name:
             lagging = next(
                 (replica.name for replica in self._replicas if not self._is_current(replica)), None
@@ -73,6 +74,7 @@ class HealthCheck:
                 if lagging is None
                 else _report_not_current({"account": ACCOUNT, "stream": lagging})
             )
+
         labels["stream"] = name
         replica = self._replicas.get(name)
         if replica is None:

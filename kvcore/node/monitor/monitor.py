@@ -139,6 +139,7 @@ class ServerMonitor:
             "slow_consumers": stats.slow_consumers,
             "subscriptions": stats.subscriptions,
         }
+
         for flag in ("auth_required", "tls_required", "tls_verify"):
             if getattr(config, flag):
                 document[flag] = True

@@ -48,6 +48,8 @@ class StalledClients:
         if conn in self.waiting:
             self.waiting[conn][1].extend(ops)
             return []
+
+        # Operations after a stalled message wait too, so that the client's order is preserved.
         for index, op in enumerate(ops):
             link = self._router.find_full_link(op.subject) if isinstance(op, Pub) else None
             if link is not None:

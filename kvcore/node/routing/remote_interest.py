@@ -115,6 +115,9 @@ class RemoteInterest:
         for link in self._peer_subscriptions:
             if link.hello is None or link.is_closed:
                 continue
+
+            # A new peer may not have been sent this interest yet. It would close the link if it
+            # received the interest twice, or a withdrawal of interest that it doesn't know.
             is_unannounced = key in link.unannounced
             link.unannounced.pop(key, None)
             if is_added or not is_unannounced:
@@ -204,6 +207,7 @@ class RemoteInterest:
         for sub in match.plain:
             if not (sub.link.is_closed or (clients_only and sub.is_server)):
                 plain[sub.link] = None
+
         for members in match.queues:
             if members[0].queue in served:
                 continue
@@ -215,6 +219,7 @@ class RemoteInterest:
             if links:
                 index = self._rng.randrange(len(links)) if len(links) > 1 else 0
                 queues_by_link.setdefault(links[index], []).append(members[0].queue)
+
         return self._write_frames(message, plain, queues_by_link, clients_only=clients_only)
 
     def _write_frames(

@@ -72,6 +72,7 @@ class FollowerReads:
         )
         if subjects == [sub.subject for sub in self._subscriptions]:
             return
+
         self.close()
         queue = f"_kvcore_direct_{stream.config.name}"
         subscribe = partial(self._broker.subscribe, is_balanced=self._server.balances_direct_gets)
