@@ -130,6 +130,7 @@ def _choose_successor(
     if payload.lstrip()[:1] not in (b"{", b"["):
         return ""
     placement = asdict(parse_request(payload, _StepDownRequest).placement)
+
     leader, preferred = group_info.leader, str(placement.get("preferred") or "")
     if preferred == leader != "":
         raise ConfigError(
@@ -143,6 +144,7 @@ def _choose_successor(
                 placement_failed(f"preferred server {quote_json(preferred, html=False)} not known")
             )
         return preferred
+
     if not any(placement.values()):
         return ""
     eligible = [
@@ -155,5 +157,8 @@ def _choose_successor(
     ]
     if not eligible:
         raise ConfigError(placement_failed("no replacement peer connected"))
+
+    # Prefer a follower that still replies to the leader. A server can look online after it has
+    # stopped replying.
     replying = [follower.name for follower in group_info.followers if not follower.is_silent]
     return min(eligible, key=lambda name: name not in replying)

@@ -79,6 +79,7 @@ def direct_get(stream: Stream, reply: str, payload: bytes) -> Reply | ReplyBatch
         request = parse(payload)
     except ConfigError:
         return _build_status(reply, "408 Malformed Request")
+
     if request.is_empty:
         return _build_status(reply, "408 Empty Request")
     contradictory = (
@@ -90,6 +91,7 @@ def direct_get(stream: Stream, reply: str, payload: bytes) -> Reply | ReplyBatch
     )
     if contradictory:
         return _build_status(reply, "408 Bad Request")
+
     if request.multi_last:
         return ReplyBatch(_read_multi_last(stream, reply, request), reply, len(payload))
     if request.batch:
@@ -111,6 +113,7 @@ def direct_get_last(stream: Stream, reply: str, subject: str, payload: bytes) ->
         if not request.is_empty or request.batch or request.up_to_seq or request.up_to_time:
             return _build_status(reply, "408 Bad Request")
         no_header = request.no_hdr
+
     message = stream.last_message(subject)
     if message is None:
         return _build_status(reply, "404 Message Not Found")

@@ -143,6 +143,7 @@ def build_stream_info(
             }
             if page_counts:
                 state["subjects"] = page_counts
+
     if deleted_details and (missing := stream.messages.list_deleted(limits.MAX_DELETED_DETAILS)):
         state["deleted"] = missing
     return {

@@ -221,6 +221,7 @@ def message_get(context: Context, call: Call) -> Fields:
     batched = request.batch > 0 or request.max_bytes > 0 or request.multi_last
     if batched or request.is_empty or request.is_contradictory:
         raise ConfigError(BAD_REQUEST)
+
     message = direct_get.find(context.stream(call.names[0]), request)
     if message is None:
         raise ConfigError(NO_MESSAGE_FOUND)
@@ -249,6 +250,7 @@ def encode_subject_page(
     total = page_count = 0
     byte_budget = limits.MAX_SUBJECTS_PAGE_BYTES
     chunks: list[bytes] = []
+
     for start in range(0, len(candidates), limits.MAX_SEARCHED_PER_STEP):
         counts = {
             subject: count
@@ -257,6 +259,7 @@ def encode_subject_page(
         }
         page = list(counts.items())[max(offset - total, 0) : max(end - total, 0)]
         total += len(counts)
+
         sizes = [
             len(subject.encode("utf-8", "surrogatepass")) + _SUBJECT_OVERHEAD_BYTES
             for subject, _ in page
@@ -267,9 +270,12 @@ def encode_subject_page(
         page = page[:fit_count]
         byte_budget -= sum(sizes)
         page_count += len(page)
+
         if page:
+            # Strip the braces, so that the chunks can be joined into one JSON object.
             chunks.append(write(dict(page))[1:-1])
         yield None
+
     before, subjects_json, after = finish((total, page_count)).partition(_SUBJECTS_PLACEHOLDER)
     if subjects_json:
         subjects_json = b'"subjects":{%b}' % b",".join(chunks)

@@ -204,6 +204,7 @@ def from_json(payload: bytes) -> StreamConfig:
     for name in _ENUMERATIONS:
         if name in document and document[name] is None:
             raise invalid_field(name, "a string")
+
     for name, value in to_builtins(validate(document, _StreamRequest)).items():
         document[name] = _normalize_field(name, value)
     document.pop("pedantic", None)

@@ -45,11 +45,13 @@ def normalize_config(config: StreamConfig) -> StreamConfig:
     if config.first_seq > limits.MAX_SEQUENCE:
         raise _config_error(f"first sequence can not be larger than {limits.MAX_SEQUENCE}")
     config = _normalize_markers(config)
+
     check_origins(config)
     if not config.subjects and config.mirror is None and not config.sources:
         config = replace(config, subjects=(config.name,))
     _check_subjects(config)
     config = _normalize_republish(config)
+
     if not any((config.placement or {}).values()):
         config = replace(config, placement=None)
     elif config.placement and config.placement.get("preferred"):
@@ -72,6 +74,7 @@ def check_supported(config: StreamConfig, *, in_cluster: bool = False) -> ApiErr
     """Return an error if the stream needs a feature that this server does not support."""
     if config.num_replicas > 1 and not in_cluster:
         return errors.REPLICAS_UNSUPPORTED
+
     features = {
         "allow_msg_counter": config.allow_msg_counter,
         "allow_atomic": config.allow_atomic,
@@ -214,6 +217,8 @@ def _normalize_markers(config: StreamConfig) -> StreamConfig:
         return config
     if ttl < limits.MIN_MARKER_TTL_NS:
         raise _config_error(f"subject delete marker TTL must be at least {_MIN_MARKER_TTL_TEXT}")
+
+    # A limit marker has a TTL and is a rollup, so markers turn on both features.
     config = replace(config, allow_msg_ttl=True)
     if config.allow_rollup_hdrs:
         return config
@@ -252,6 +257,7 @@ def _normalize_republish(config: StreamConfig) -> StreamConfig:
     if target and Transform.from_config(config.republish) is None:
         text = f"republish with transform from '{source}' to '{target}' not valid"
         raise _config_error(f"stream configuration for {text}")
+
     flag = {"headers_only": True} if config.republish.get("headers_only") else {}
     return replace(config, republish={"src": source, "dest": target, **flag})
 

@@ -71,7 +71,10 @@ def search_remaining(
 def _search_newest(
     messages: Messages, config: ConsumerConfig, last_seq: int
 ) -> Iterator[Sequence[int]]:
+    # Compute `later` before the first yield. Otherwise it would include messages stored during the
+    # search, which the consumer already queues.
     later = messages.sequences(config.filters, last_seq + 1) if messages.last_seq > last_seq else []
+
     newest: Sequence[int] = ()
     for chunk in messages.walk_newest(config.filters, last_seq):
         if config.deliver_policy == "last":

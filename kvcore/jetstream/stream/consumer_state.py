@@ -110,6 +110,7 @@ class ConsumerState:
         if self.policy == "none":
             self.floor_consumer, self.floor_stream = self.delivered_consumer, self.delivered_stream
             return
+
         if seq not in self.pending:
             self._add_pending(seq, consumer_seq)
         if count > 1:
@@ -128,6 +129,7 @@ class ConsumerState:
             return self.settle(seq)
         if consumer_seq <= self.floor_consumer or seq <= self.floor_stream:
             return []
+
         settled = list(takewhile(lambda other: other <= seq, self.pending))
         for other in settled:
             self._drop(other)
@@ -146,6 +148,8 @@ class ConsumerState:
 
     def settle_removed(self, removed: Sequence[int], is_stored: Callable[[int], bool]) -> list[int]:
         """Stop waiting for acks of removed messages. Return those that were unacknowledged."""
+        # After a large purge, checking the unacknowledged messages is cheaper than settling each
+        # removed one.
         if len(removed) > len(self.pending) + len(self.redeliveries):
             missing = {
                 seq: None for seq in (*self.pending, *self.redeliveries) if not is_stored(seq)
@@ -192,6 +196,8 @@ class ConsumerState:
                 if self.policy == "none":
                     settled.append(seq)
                 elif not is_stored(seq):
+                    # The message was removed after the leader delivered it, but before this command
+                    # was applied.
                     self.settle(seq)
         return settled
 
@@ -282,6 +288,8 @@ def restore(records: Records, gid: int, policies: Mapping[str, str]) -> dict[str
         name = encoded.decode()
         if name not in policies:
             continue
+
+        # A consumer's position key is a prefix of its entries' keys, so the scan returns it first.
         if seq:
             states[name].read_entry(int.from_bytes(seq, "big"), record)
         else:

@@ -106,11 +106,13 @@ class CustomStream(Stream):
         headers = publish_headers.read_headers(block) if block else publish_headers.NO_HEADERS
         value = headers.get(publish_headers.EXPECTED_SUBJECT_SEQ)
         expected = publish_headers.read_sequence(value) if value else None
+
         last = self.messages.last_seq
         try:
             seq = self._put(command.subject, block, command.payload, expected)
         except WrongRevision as error:
             return self._reject_publish(command, errors.wrong_last_sequence(error.last))
+
         if seq <= last:
             text = f"put() returned revision {seq}, but the bucket has had revision {last}"
             raise CustomCodeError(f"{text}; expected a higher one")
@@ -128,6 +130,7 @@ class CustomStream(Stream):
         key = subject.removeprefix(self._prefix)
         with custom_code():
             entry = from_numpy(self._custom_store.get(key))
+
         match entry:
             case None:
                 return None
@@ -135,6 +138,7 @@ class CustomStream(Stream):
                 message = self.messages.get(revision)
             case _:
                 raise CustomCodeError(f"get({key!r}) returned {entry!r}, not (revision, value)")
+
         if message is None or message.subject != subject:
             text = f"get({key!r}) returned revision {revision}, which this key never had"
             raise CustomCodeError(text)

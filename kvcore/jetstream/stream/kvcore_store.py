@@ -36,6 +36,7 @@ class KvcoreStore:
         if expected is not None:
             header_fields.append((publish_headers.EXPECTED_SUBJECT_SEQ.decode(), str(expected)))
         block = headers.encode(header_fields) if header_fields else None
+
         command = Publish(subject=key, reply="", header=block, payload=value or b"", time=0)
         revision = self._stream.apply(command, 0).stored
         if not revision:

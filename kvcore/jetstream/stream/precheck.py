@@ -29,9 +29,11 @@ def check(
     has_limits = config.discard == "new" and (config.max_msgs > 0 or config.max_bytes > 0)
     if not (command.header or has_limits):
         return None
+
     headers = publish_headers.read_headers(command.header) if command.header else NO_HEADERS
     if recent_ids.find(decode_value(headers.get(publish_headers.MSG_ID, b""))):
         return None  # only `apply` knows whether the duplicate window has passed
+
     writes = list(uncommitted)
     return (
         publish.check_before_dedup(config, messages, command, NO_HEADERS)

@@ -32,6 +32,7 @@ def build_republished(config: StreamConfig, outcome: Outcome) -> Reply | None:
     destination = transform.target(message.subject)
     if len(destination.encode("utf-8", "surrogateescape")) > limits.MAX_CONTROL_LINE_BYTES:
         return None  # the subject would not fit in a protocol line
+
     added_headers = {
         "Nats-Stream": config.name,
         "Nats-Subject": message.subject,
@@ -43,6 +44,8 @@ def build_republished(config: StreamConfig, outcome: Outcome) -> Reply | None:
     if settings.get("headers_only"):
         added_headers["Nats-Msg-Size"] = len(payload)
         payload = b""
+
+    # A header block ends with an empty line, so the new headers go before that line.
     lines = "".join(f"{name}: {value}\r\n" for name, value in added_headers.items())
     head = message.header.removesuffix(b"\r\n") if message.header else b"NATS/1.0\r\n"
     block = head + lines.encode("utf-8", "surrogateescape") + b"\r\n"

@@ -34,6 +34,7 @@ def check_limits(
     has_limits = config.max_msgs > 0 or config.max_bytes > 0 or config.discard_new_per_subject
     if config.discard != "new" or not has_limits:
         return None
+
     replaces = 0 < config.max_msgs_per_subject <= messages.count_for(subject)
     if replaces and config.discard_new_per_subject and not is_rollup:
         return errors.MAX_PER_SUBJECT
@@ -98,6 +99,7 @@ def purge(messages: Messages, pattern: str, keep: int, seq: int) -> list[int]:
         return messages.clear(messages.last_seq + 1)
     if not filters and seq > messages.last_seq:
         return messages.clear(seq)  # the next message gets this sequence
+
     if keep:
         matching = messages.sequences(filters)
         if keep >= len(matching):

@@ -87,6 +87,7 @@ def _check_filters(kind: str, label: str, document: JsonObject) -> None:
     if pattern and not subjects.is_valid_subject(pattern):
         text = f"subject filter '{pattern}' for {label} invalid subject"
         raise ConfigError(ApiError(500, 10049, text))
+
     for pair in pairs:
         _check_pair(f"{kind} transform", pair, source_code, target_code)
     filters = [pair.get("src") or ">" for pair in pairs]

@@ -86,6 +86,7 @@ class Origin(FrozenStruct):
             block = headers.without(block, _CONDITION_HEADERS)
         if not self.key:
             return block or b""
+
         if block is not None and headers.find(block, SOURCE_HEADER.encode()) is not None:
             block = headers.without(block, (SOURCE_HEADER,))
         filters = "\f".join(self.filters) or ">"
@@ -108,6 +109,7 @@ def _parse_origin(document: JsonObject, *, is_mirror: bool) -> Origin:
     targets = tuple(pair.get("dest") or "" for pair in pairs)
     if not pairs and document.get("filter_subject"):
         filters = (str(document["filter_subject"]),)
+
     key = "" if is_mirror else digest(name, *filters, "", *targets)
     start = document.get("opt_start_time")
     start_time = parse_rfc3339(str(start)) if start else None
@@ -203,14 +205,19 @@ def read_origin_batch(  # noqa: PLR0917 - shared by local and remote origins
             message = messages.get(seq)
             assert message is not None
             size += len(subject) + len(message.payload) + len(message.header or b"")
+            # Take the first message even if it is over the limit, or copying would stall on it.
             if batch and size > MAX_COPIES_PER_ITERATION_BYTES:
                 break
             batch.append(message)
         ahead = seq + 1
         if len(batch) >= most:
             break
+
     if ahead <= messages.last_seq:  # skip a gap, which may be too large to scan
         ahead = messages.next_seq((), ahead) or messages.last_seq + 1
+
+    # The sequence range overestimates the lag if it has gaps or messages that don't match. An exact
+    # count needs a search, so it is limited to small streams.
     lag = max(messages.last_seq + 1 - max(ahead, messages.first_seq), 0)
     if lag and len(messages) <= MAX_COPY_SCAN_SEQUENCES:
         lag = len(messages.sequences(filters, ahead))

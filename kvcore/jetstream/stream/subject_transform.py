@@ -37,6 +37,7 @@ class Transform(FrozenStruct):
         valid = subjects.is_valid_subject(source) and subjects.is_well_formed(target)
         if not valid or "*" in tokens or (source_tokens[-1] == ">") != (tokens[-1] == ">"):
             return None
+
         wildcards = source_tokens.count("*")
         has_wildcard = bool(wildcards) or source_tokens[-1] == ">"
         parts: list[str | int] = []
@@ -81,6 +82,7 @@ class Transform(FrozenStruct):
             token for token, pattern in zip(tokens, source_tokens, strict=False) if pattern == "*"
         ]
         rest = ".".join(tokens[len(source_tokens) - 1 :])
+
         target_tokens = []
         for part in self.parts:
             if isinstance(part, int):
