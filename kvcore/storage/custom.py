@@ -89,6 +89,7 @@ class CustomLogStorage(MemoryStorage):
         with custom_code():
             self._log = make(LogFile(disk))
             records = list(self._log.records())
+
         for number, record in enumerate(records, start=1):
             try:
                 super().write(decode_batch(record))

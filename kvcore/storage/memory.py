@@ -44,6 +44,7 @@ class MemoryView:
             for key, value in items:
                 if value is not None:
                     yield key, value
+            # Appending a zero byte gives the smallest key that sorts after the last one.
             start = items[-1][0] + b"\x00"
 
     def close(self) -> None:
@@ -113,6 +114,7 @@ class MemoryStorage:
         """Delete the batch's ranges, then apply its writes in order."""
         values, keys, views = self._values, self._keys, self._views
         size = self.size_bytes
+
         for start, end in batch.ranges:
             emptied = keys.take_range(start, end)
             old_values = list(map(values.pop, emptied))
@@ -120,6 +122,8 @@ class MemoryStorage:
             for view in views:
                 for key, old in zip(emptied, old_values, strict=True):
                     view.save(key, old)
+
+        # Collect deleted keys, because removing many from the sorted index at once is faster.
         deleted: list[bytes] = []  # deleted, and still in `keys`
         for key, value in batch.writes:
             before = values.get(key)
@@ -131,6 +135,7 @@ class MemoryStorage:
                 size += len(value)
                 if before is None:
                     size += len(key)
+                    # This key may be in `deleted`, and the index must not hold it twice.
                     keys.remove_all(deleted)
                     deleted.clear()
                     keys.add(key)
@@ -139,6 +144,7 @@ class MemoryStorage:
                 size -= len(key)
                 deleted.append(key)
                 del values[key]
+
         keys.remove_all(deleted)
         self.size_bytes = size
 

@@ -43,6 +43,7 @@ class SortedKeys(Generic[Key]):
             else:
                 chunk.append(key)
             return
+
         insort(chunk, key)
         if len(chunk) > CHUNK_KEYS:
             half = CHUNK_KEYS // 2
@@ -66,6 +67,7 @@ class SortedKeys(Generic[Key]):
             for key in keys:
                 self.remove(key)
             return
+
         removed = frozenset(keys)
         remaining = [key for chunk in self._chunks for key in chunk if key not in removed]
         chunk_starts = range(0, len(remaining), CHUNK_KEYS) or range(1)

@@ -48,6 +48,7 @@ class Layer:
                 position += 1
             elif not self._is_range_deleted(key):
                 yield key, value
+
         for key in buffered_keys[position:]:
             yield from self._buffered_pair(key)
 
@@ -106,6 +107,7 @@ class Overlay(Layer):
 
     def delete_range(self, start: bytes, end: bytes) -> None:
         """Delete every key of `[start, end)`."""
+        # Drop earlier writes in the range, because a batch applies its writes after its ranges.
         for key in [key for key in self._writes if start <= key < end]:
             del self._writes[key]
         self._ranges.append((start, end))

@@ -101,6 +101,7 @@ def decode_batch(body: bytes) -> Batch:
     if offset > len(body):
         raise ValueError("the length table extends past the record body")
     lengths = unpack_from(f">{count}I", body, _COUNTS.size)
+
     fields: list[bytes | None] = []
     for length in lengths:
         if length == _DELETED:
@@ -110,6 +111,8 @@ def decode_batch(body: bytes) -> Batch:
             offset += length
     if offset != len(body):
         raise ValueError("the record body doesn't end after its last value")
+
+    # The fields are the range bounds, then the keys, then the values. Only a value may be None.
     key_fields = [field for field in fields[: 2 * ranges + writes] if field is not None]
     if len(key_fields) != 2 * ranges + writes:
         raise ValueError("a key has an invalid length")
@@ -164,6 +167,7 @@ class RecordReader:
                 raise self.corruption_error(0, f"its header belongs to log file {generation}")
             self.end = FILE_HEADER_BYTES
             return FileHeader(generation, before)
+
         self._check_torn_tail(0, FILE_HEADER_BYTES)
         return None
 
@@ -185,7 +189,9 @@ class RecordReader:
             offset = self.end
             head = self._read_record_header(offset)
             if head is None:
+                # The record's length is unknown, so the next record could start at any byte.
                 return self._check_torn_tail(offset, offset + 1)
+
             length, stored_number, synced, checksum = head
             body = data[offset + HEADER_BYTES : offset + HEADER_BYTES + length]
             if len(body) < length or crc32(body) != checksum:
@@ -194,6 +200,7 @@ class RecordReader:
                 raise self.corruption_error(
                     offset, f"expected record {number}, found record {stored_number}"
                 )
+
             yield body
             number += 1
             self.synced_bytes = max(self.synced_bytes, synced)
@@ -232,6 +239,9 @@ class RecordReader:
         """Raise unless the invalid bytes are a torn tail, which no later record marks synced."""
         if not self._torn_allowed:
             raise self.corruption_error(bad_offset, "its checksum is wrong")
+
+        # A later valid record does not prove corruption, because unsynced writes can reach the
+        # disk out of order. Its synced offset, `head[2]`, must also lie past `bad_offset`.
         offset = self._data.find(_MAGIC, search_from)
         while offset >= 0:
             head = self._read_record_header(offset)

@@ -70,13 +70,17 @@ class Recovery(Struct):
         for generation in range(first, self.generation + 1):
             if generation in logs:
                 self._read_log(generation, is_first=generation == first)
+
         last = self.fs.path(log_name(self.generation))
         if first > max(self._oldest, 1):
             missing = self.fs.path(log_name(first - 1))
             raise DamagedStoreError(f"{missing} is missing, or {last} has lost its end")
         self.marker_warning = check_marker(self.fs, self.records, f"{last} or its successor")
+
+        # Forget deleted keys, or compaction would treat them as live and copy their tombstones.
         for key in [key for key in self.generation_by_key if self.live.get(key) is None]:
             del self.generation_by_key[key]
+
         self.older = [file for file in self.older if file.generation >= self._oldest]
         kept = [file.name for file in self.older]
         if self.generation in logs:
@@ -91,15 +95,18 @@ class Recovery(Struct):
         reader = RecordReader(self.fs.path(name), data, torn_allowed=is_last)
         header = reader.header(generation)
         if header is not None:
+            # Compaction may have removed earlier files. The header says how many records they held.
             if is_first:
                 self.records = header.records_before
             elif header.records_before != self.records:
                 raise reader.corruption_error(0, f"it doesn't continue from record {self.records}")
+
         first_record = self.records + 1
         for batch in reader.batches(first_record) if header is not None else ():
             self._apply(batch, generation)
             self.records += 1
         self._oldest = max(self._oldest, reader.oldest)
+
         if is_last:
             self.first_record, self.end, self.synced_bytes = (
                 first_record,
@@ -108,6 +115,7 @@ class Recovery(Struct):
             )
         else:
             self.older.append(StoredFile(name, generation, len(data), first_record))
+
         written = len(data.rstrip(b"\0"))  # ignore preallocated zeros; see `File.extend`
         if reader.end < written:
             self.dropped = (

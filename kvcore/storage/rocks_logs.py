@@ -46,6 +46,7 @@ def quarantine_torn_wal_tails(database: Path, aside: Path) -> Iterator[None]:
         tails[log].write_bytes(data[end:])
         with log.open("r+b") as file:
             file.truncate(end)
+
     try:
         yield
     except DamagedStoreError:
@@ -64,10 +65,13 @@ def _readable_length(log: bytes) -> int:
         if remaining < _HEADER:
             offset += remaining  # no space for a header, so skip to the next block
             continue
+
         if log[offset + 6] in _RECYCLABLE:
             return offset
         if log[offset + 6] == 0:
+            # Zeros up to the end of the file are harmless. Zeros followed by data are a hole.
             return offset if log.count(0, offset) < len(log) - offset else len(log)
+
         length = int.from_bytes(log[offset + 4 : offset + 6], "little")
         if _HEADER + length > remaining:
             offset += remaining  # RocksDB also skips the rest of this block
