@@ -271,6 +271,8 @@ class Submission:
         A student on a hub has the image's copies, and perhaps a handout with other versions.
         """
         original, names = set(parse_cells(lesson.read_bytes())), _collect_answer_names(lesson)
+
+        # False sorts first, so each condition counts against a notebook. Earlier ones matter more.
         path, cells = min(
             ((path, cells) for path, cells in self._notebooks if lesson.stem in path.name),
             key=lambda it: (
@@ -286,6 +288,7 @@ class Submission:
             ),
             default=(None, None),
         )
+
         modules = {
             other.relative_to(path.parent).as_posix(): source
             for other, source in self._modules

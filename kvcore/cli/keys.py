@@ -164,8 +164,11 @@ async def _consume(
         headers_only=headers_only,
         inactive_threshold=5.0,
     )
+
+    # The consumer has already started, and `num_pending` excludes the messages that it has sent.
     consumer = await subscription.consumer_info()
     total = pending = consumer.num_pending + consumer.delivered.consumer_seq
+
     try:
         while follow or pending:
             try:

@@ -142,6 +142,7 @@ def _recover_store(directory: Path, server: str, into: Path | None, *, skip_prom
         for name in repair_groups(stores, server) if into else ():
             notice = f"The settings of {escape_controls(name)} were damaged"
             sys.stdout.write(f"{notice}: check them after the start.\n")
+
         cluster = StoredCluster(stores)
         is_member = bool(cluster.members or cluster.owner)
         if not is_member and into is None:
@@ -150,6 +151,7 @@ def _recover_store(directory: Path, server: str, into: Path | None, *, skip_prom
             )
         if is_member:
             _check_member(cluster, server, is_copy=into is not None)
+
         _print_contents(cluster.members, cluster.streams(server))
         lost = [name for name in cluster.members if name != server]
         if into:
@@ -162,10 +164,12 @@ def _recover_store(directory: Path, server: str, into: Path | None, *, skip_prom
         question = f"Create {into}?" if into else f"Make {server} a single-server cluster?"
         if not skip_prompt and not _confirm(question):
             return ""
+
         batches = cluster.build_recovery_batches(server, os.urandom(8).hex()) if is_member else {}
         for engine, batch in batches.items():
             stores[engine].write(batch)
             stores[engine].sync()
+
     if into is None:
         return _START.format(server=server, how="as before")
     how = f"with -sd {quote(str(into))}"

@@ -85,6 +85,7 @@ def request(
     replies: list[dict[str, Any]] = []
     server = urlsplit(url)
     options = json.dumps(_CONNECT | {"user": server.username or "", "pass": server.password or ""})
+
     try:
         with (
             socket.create_connection((server.hostname, server.port or 0), within) as connection,
@@ -92,6 +93,7 @@ def request(
         ):
             head = f"CONNECT {options}\r\nSUB _INBOX.ask 1\r\nPUB {subject} _INBOX.ask {len(body)}"
             connection.sendall(b"%s\r\n%s\r\n" % (head.encode(), body))
+
             while len(replies) < most and (remaining := deadline - time.monotonic()) > 0:
                 connection.settimeout(remaining)
                 fields = lines.readline().split()
@@ -100,6 +102,8 @@ def request(
                 if fields[0] == b"PING":
                     connection.sendall(b"PONG\r\n")
                 elif fields[0] in (b"MSG", b"HMSG"):
+                    # The last field is the size of the headers and body, which a CRLF follows. In
+                    # HMSG, the previous field is the size of the headers alone.
                     payload = lines.read(int(fields[-1]) + 2)
                     start = int(fields[-2]) if fields[0] == b"HMSG" else 0
                     if payload[start:].strip():

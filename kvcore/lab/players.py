@@ -148,6 +148,7 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
     since = min((operation.began for operation in operations), default=0) - _LEAD_IN_NS
     start = simulation.now - simulation.elapsed
     since = max(since, start)
+
     reader = EventReader(simulation, since, f"KV_{outcome.config.work.bucket}")
     reader.read()
     recording = reader.recording
@@ -156,6 +157,7 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
     ]
     if not outcome.violations:
         return recording
+
     if operations:
         moment = max(operation.ended or operation.began for operation in operations)
     elif outcome.error_seconds is not None:

@@ -37,6 +37,7 @@ def save_class(cls: type, name: str = "my_raft.py") -> str:
     __tracebackhide__ = True
     if not isinstance(cls, type):
         raise TypeError(f"save_class() expects a class, not {cls!r}")
+
     own_file = None if cls.__module__.startswith("kvcourse.") else _locate_file(name)
     file, module_file = own_file or _make_temporary_folder() / name, _find_module_file(cls)
     if module_file == file or _has_methods_in(cls, file):
@@ -46,6 +47,7 @@ def save_class(cls: type, name: str = "my_raft.py") -> str:
             message += f" It must also have the line `{alias} = {cls.__name__}`."
         print_message(message)
         return f"{file}:{cls.__name__}"
+
     source = _build_source(cls, name, is_imported=module_file is not None)
     imports_file = re.search(rf"(?m)^\s*(from|import) {re.escape(file.stem)}\b", source)
     if own_file and (imports_file or any(_has_methods_in(base, file) for base in cls.__mro__)):
@@ -53,6 +55,7 @@ def save_class(cls: type, name: str = "my_raft.py") -> str:
             f"{cls.__name__} depends on your own {name}, which saving it would replace. "
             "Move the class into that file, or rename the file."
         )
+
     file.parent.mkdir(parents=True, exist_ok=True)
     backup = write_atomically(file, source.encode(), back_up=True)
     if own_file:

@@ -151,6 +151,8 @@ class Parser:
             raise _ViolationError(CLOSE_SILENTLY)
         if size > self._payload_max:
             raise _ViolationError(PAYLOAD_VIOLATION)
+
+        # Check the final CR and LF as each arrives, so that a wrong byte is rejected at once.
         stop = start + size
         if data[stop : stop + 2] != b"\r\n":
             self.awaited_subject = head[0].decode("utf-8", "surrogateescape")
@@ -158,6 +160,7 @@ class Parser:
                 raise _ViolationError(UNKNOWN_OPERATION)
             self._needed_bytes = stop + 1 if len(data) <= stop else stop + 2
             return -1
+
         self.awaits_headers = False
         header_end = start + header_size
         ops.append(

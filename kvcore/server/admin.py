@@ -102,11 +102,14 @@ class Admin:
             return {"error": "invalid JSON"}
         if not isinstance(command, dict):
             return {"error": "expected a JSON object"}
+
+        # A constant-time comparison keeps the response time from revealing part of the token.
         token = command.get("token")
         if not isinstance(token, str) or not hmac.compare_digest(
             token.encode("utf-8", "replace"), self._token.encode()
         ):
             return {"error": "wrong token"}
+
         match command.get("do"):
             case "cut":
                 peers, clients = (
@@ -128,6 +131,7 @@ class Admin:
                 pass
             case _:
                 return {"error": "'do' must be cut, heal or status"}
+
         peers = self._mesh.peers if self._mesh is not None else ()
         return {"ok": True, "server": self._server, "peers": list(peers)}
 

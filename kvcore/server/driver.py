@@ -135,22 +135,28 @@ class Driver:
         self._describe_error = options.describe_error
         self._measure_at: Nanos = 0
         self._has_custom_code = options.has_custom_code
+
         self._disk = SyncThread(loop, self._sync_stores, self._on_synced, self.fail)
         self._free_bytes = limits.MAX_DISK_REPORT_BYTES
         self._maintenance_timer: asyncio.TimerHandle | None = None
+
         self.clients = Clients(loop, self._handle_event)
         self.links: Links | None = None  # None for a standalone server
+
         self._scheduled = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at: Nanos | None = None
         self._is_polling = False  # reading the sockets before the timer fires
         self._timer_due = False
+
         has_disk = any(type(store) is not MemoryStorage for store in stores.values())
         self._runner = EffectRunner(self, options.sync, has_disk=has_disk)
         self._sync_timer: asyncio.TimerHandle | None = None
+
         self._client_bytes: dict[int, int] = {}  # by connection, in this iteration
         self._peer_bytes: dict[str, int] = {}
         self._unsynced_bytes = 0
+
         self._is_stopped = False
         self._sync_waiter: asyncio.Future[None] | None = None
         self._schedule()
@@ -240,6 +246,7 @@ class Driver:
     def _handle_event(self, event: Event) -> None:
         if self._is_stopped:
             return
+
         now = self._clock()
         if not self._scheduled:  # once per iteration
             self._report_clock_step(now)
@@ -289,9 +296,13 @@ class Driver:
         if self._timer_due:
             self._timer_due = False
             self._handle_event(TimerFired())
+
+        # `_scheduled` stays set while the effects are applied, so that an immediate `Synced` event
+        # doesn't schedule a needless iteration.
         if not self._apply_effects():
             return
         self._scheduled = False
+
         self._update_backpressure()
         self._set_timer()
         if self._sync_waiter is not None and self._runner.is_settled:
@@ -302,6 +313,8 @@ class Driver:
         """Apply the node's pending effects. Return False if the server has stopped."""
         if self._is_stopped:
             return False
+
+        # Confirming a write without an fsync can produce more effects, such as acks, so loop.
         has_confirmed = False
         try:
             while (ticket := self._runner.run(self._take_effects())) is not None:
@@ -325,11 +338,13 @@ class Driver:
             return
         if deadline == self._timer_at and deadline is not None and self._timer is not None:
             return
+
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         self._timer_at = deadline
         if deadline is not None:
+            # Event-loop timers pause while the computer sleeps, so a long wait is split up.
             delay = min(max(0, deadline - self._clock()), limits.MAX_TIMER_NS) / SECOND_NS
             self._timer = self._loop.call_later(delay, self._on_timer)
 
@@ -338,6 +353,7 @@ class Driver:
         if self._timer_at is not None and self._clock() < self._timer_at:
             self._set_timer()  # it is not due yet
             return
+
         # uvloop runs timers before polling, and asyncio after it. Waiting two iterations guarantees
         # a poll on both.
         self._is_polling = True
@@ -413,9 +429,11 @@ class Driver:
         except (StorageError, OSError) as error:
             self.fail(self._describe_error(error))
             return
+
         self._report_free_space(self._clock())
         pending_delays = [delay for delay in delays if delay is not None]
         if pending_delays:
+            # Compacted files are removed after an fsync. Ticket -1 confirms nothing to the node.
             self._disk.request(-1)
             self._schedule_maintenance(min(pending_delays))
 
@@ -433,9 +451,12 @@ class Driver:
             if size >= limits.MAX_INPUT_PER_ITERATION_BYTES and self.links is not None:
                 self.links.set_paused(peer, paused=False)
         self._peer_bytes.clear()
+
+        # A get counts as input too, but starts no fsync that would reset the count.
         if not self._disk.busy:
             self._unsynced_bytes = 0
         self.clients.set_paused(paused=self._unsynced_bytes > limits.MAX_UNSYNCED_INPUT_BYTES)
+
         for conn, size in self._client_bytes.items():
             if size >= limits.MAX_INPUT_PER_ITERATION_BYTES:
                 self.clients.resume(conn)
@@ -461,6 +482,7 @@ class Driver:
         """
         self._sync_waiter = self._loop.create_future()
         self._schedule()
+
         warning = (
             f"Startup waits for a write to {store_dir}. If that disk is full, free space on it, "
             "or stop the server and move the directory to a larger disk. Don't delete files in "
@@ -481,9 +503,12 @@ class Driver:
         """Shut down gracefully: run a final fsync, send pending acks and close all clients."""
         if self._is_stopped:
             return
+
         self._disk.stop()
         self._scheduled = True  # schedule no more iterations; the loop may be closed
         self.handle_command(StopMode.SHUT_DOWN)
+
+        # The node creates the last acks after `Synced`, so sending them takes a second run.
         try:
             if self._runner.run_at_shutdown(self._take_effects()):
                 self._sync_stores()
@@ -495,6 +520,7 @@ class Driver:
         except (StorageError, OSError) as error:
             self.fail(self._describe_error(error))
             return
+
         self._mark_stopped()
         self.clients.close_all()
 

@@ -77,6 +77,7 @@ def parse(head: bytes, *, is_private: bool) -> HttpRequest:
         raise HttpRequestError(505, "only HTTP/1.0 and HTTP/1.1 are supported")
     if method not in ("GET", "HEAD"):
         raise HttpRequestError(405, "only GET and HEAD are allowed")
+
     hosts = []
     for line in lines[1:]:
         name, colon, value = line.partition(":")
@@ -88,6 +89,7 @@ def parse(head: bytes, *, is_private: bool) -> HttpRequest:
         raise HttpRequestError(400, "exactly one Host header is required")
     if is_private and hosts and not _is_localhost_or_ip(hosts[0]):
         raise HttpRequestError(403, "the Host header must be localhost or an IP address")
+
     path, _, query = target.partition("?")
     try:
         options = parse_qsl(query, max_num_fields=_MAX_QUERY_PARAMETERS)

@@ -207,6 +207,7 @@ class UpgradedConnection(SecureConnection):
         if secure is None:
             acceptor.warn(f"TLS handshake error: {reason}")
             return
+
         self._transport = secure
         secure.writelines(pre_tls.buffered)
         if not self._driver.on_client_upgraded(self._conn, secure):

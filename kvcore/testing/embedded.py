@@ -225,12 +225,14 @@ class _Running:
             options=DriverOptions(settings.sync if is_durable else "never", settings.sync_interval),
         )
         core.on_failure = driver.fail
+
         try:
             await driver.wait_until_synced(settings.store_dir, logging.getLogger(__name__).warning)
         except asyncio.CancelledError:
             if self.failures:
                 raise ServerFailedError(self.failures[0]) from None
             raise
+
         if settings.tls is None:
             await self._listener.accept(lambda: Connection(driver))
         else:

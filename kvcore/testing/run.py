@@ -111,12 +111,14 @@ def run_scenario(
     loop = ApplicationLoop(seed)
     loop.stall_cpu_ns = math.inf  # the outcome must not depend on the machine's speed
     monitor = ScenarioMonitor(loop)
+
     with ExitStack() as stack:
         namespace = getattr(unwrap_function(test), "__globals__", {})
         stack.enter_context(
             patch_environment(loop, seed, monitor.fail, options.reimport, [namespace])
         )
         stack.enter_context(patch_process_state(monitor))
+
         simulation = stack.enter_context(
             Simulation(options.servers, seed, like=options.like, loop=loop)
         )
@@ -125,6 +127,7 @@ def run_scenario(
         scenario = Scenario(simulation, monitor, replay, partial(load_main, options.reimport, test))
         stack.callback(scenario.release)
         stack.callback(monitor.end)
+
         try:
             simulation.run(_supervise_test(test, scenario, monitor, options.time_limit))
         except SimulationStalled as stall:

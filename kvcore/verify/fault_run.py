@@ -302,6 +302,7 @@ def fault_run(seed: int, config: FaultRunConfig | None = None) -> FaultRunResult
     config = config or FaultRunConfig()
     outcome = FaultRunResult(seed, config)
     stray_disks = _make_stray_disks(seed, config)
+
     with (
         inject_bug(partial(set_thresholds, config.thresholds)),
         inject_bug(config.bug),
@@ -321,6 +322,7 @@ def fault_run(seed: int, config: FaultRunConfig | None = None) -> FaultRunResult
         simulation.loop.stall_cpu_ns = _HANG_NS
         simulation.run(_run(simulation, config, stray_disks, outcome))
     outcome.simulation = simulation
+
     if observer is not None and observer.violation is not None:
         outcome.violations.append(HistoryViolation("invariant", str(observer.violation)))
     if outcome.has_failed_consensus:
@@ -328,6 +330,9 @@ def fault_run(seed: int, config: FaultRunConfig | None = None) -> FaultRunResult
     outcome.leaders = _count_elections(
         simulation.records.without_messages(), f"KV_{config.work.bucket}"
     )
+
+    # An "edit" fault may lower the history limit for a while. The revisions that this removes must
+    # not count as lost writes.
     is_edited = any(fault.name == "edit" for fault in outcome.faults)
     kept = SHORT_HISTORY if is_edited else config.work.history_limit
     outcome.violations += check_history(outcome.history, outcome.log, kept=kept)
@@ -422,12 +427,14 @@ async def _run_workload_with_faults(
     for name in simulation.hosts if config.rules else ():
         simulation.swap(name, **config.rules)
     await workload.start()
+
     ttl_workload = TtlWorkload(simulation.connect, lambda: simulation.elapsed, config.replicas)
     subjects = {group: f"$KV.{config.work.bucket}.key"}
     if config.has_ttl_workload:
         await ttl_workload.start()
         subjects[STREAM] = "lease.1"
     service = ServiceObserver(simulation, subjects)
+
     outcome.faults = _choose_faults(rng, config, outcome.seed)
     nemesis = Nemesis(simulation, group, outcome.faults, stray_disks)
     if config.work.has_quiet_watchers:
@@ -440,11 +447,15 @@ async def _run_workload_with_faults(
     await workload.stop()
     if outcome.has_failed_consensus:
         return
+
     if config.has_ttl_workload:
         await ttl_workload.stop()
     service.stop()
     service.check_leases(ttl_workload.reads)
     outcome.violations += service.violations.values()
+
+    # This check comes before `_check_servers_respond`, whose requests could wake a stuck server and
+    # hide the bug.
     if config.ends_quietly:
         await _check_quiet_end(simulation, outcome)
     await interrupter.stop()

@@ -163,7 +163,7 @@ class Bounds(FrozenStruct):
     trims: int = 0
     changes: int = 0  # membership changes
     heartbeats: int = 0
-    in_flight: int = 8  # messages; if there are more, the oldest is lost
+    in_flight: int = 8  # messages; if there are more, some are lost
     states: int = 20_000
 
 
@@ -254,12 +254,14 @@ class ModelChecker:
             bounds.trims, bounds.changes, bounds.heartbeats,
         )  # fmt: skip
         self._driver = driver
+
         self._checked_states: tuple[State, ...] = ()
         self._nodes: list[ModelServer] = []
         self._node_numbers: dict[ModelServer, int] = {}
         self._messages: list[tuple[int, Message]] = []  # receiver, message
         self._message_numbers: dict[tuple[int, Message], int] = {}
         self._steps: dict[tuple[int, ModelEvent], tuple[int, InternedIds]] = {}
+
         members = Members(tuple(self.names[:servers]))
         states = [bootstrap_state(name, members) for name in members.voters]
         states += [joining_state(name) for name in self.names[servers:]]
@@ -357,6 +359,7 @@ class ModelChecker:
             used < limit for used, limit in zip(global_state.used, self._event_limits, strict=True)
         ]
         may_propose, may_restart, may_duplicate, may_trim, may_change, may_beat = allowed
+
         for position, number in enumerate(global_state.nodes):
             state = self._nodes[number].state
             if state.role is Role.LEADER:
@@ -376,6 +379,8 @@ class ModelChecker:
                 yield ModelEvent("sync", position)
         if self._bounds.changes:
             yield from self._leave_events(global_state)
+
+        # `in_flight` is sorted, so identical messages are adjacent. Trying one of them is enough.
         before = -1
         for number in global_state.in_flight:
             if number != before:
@@ -411,6 +416,7 @@ class ModelChecker:
         elif kind in _BOUNDED_EVENTS:
             position = _BOUNDED_EVENTS.index(kind)
             used = (*used[:position], used[position] + 1, *used[position + 1 :])
+
         nodes, past = list(global_state.nodes), global_state.past
         pending = [event]
         is_changed = kind == "restart"
@@ -432,6 +438,9 @@ class ModelChecker:
                     in_flight.append(number)
         if not is_changed:
             return None
+
+        # The model drops messages in flight whose term is older than the receiver's. Sorting makes
+        # states equal if they differ only in the order of their messages.
         terms = [self._nodes[n].state.hard.term for n in nodes]
         deliverable = sorted(
             n for n in in_flight if self._messages[n][1].term >= terms[self._messages[n][0]]

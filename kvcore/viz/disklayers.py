@@ -32,16 +32,19 @@ def disk_layers(
     canvas.text(_LEFT, 22, title, "big")
     for column, count in enumerate(counts):
         _draw_layer(canvas, column, count)
+
     for column, call in enumerate(("write()", "fsync()")):
         start = _LEFT + column * _STEP + _BOX_WIDTH + 6
         end = start + _STEP - _BOX_WIDTH - 12
         y = _BOX_TOP + _BOX_HEIGHT / 2
         canvas.arrow((start, y), (end, y), "client")
         canvas.text((start + end) / 2, y - 9, call, "small mono bold", text_anchor="middle")
+
     for line, (fault, layers) in enumerate(_FAULTS):
         _draw_bracket(
             canvas, _BOX_TOP + _BOX_HEIGHT + 18 + 40 * line, fault, layers, sum(counts[:layers])
         )
+
     description = alt or (
         f"{title}: {_format_write_count(buffered)} in the application's buffer, "
         f"{_format_write_count(cached)} in the "

@@ -71,6 +71,7 @@ def fleet_view(
     crashes = crashes or {}
     scale = (WIDTH - _LEFT - _NAME_WIDTH - _RIGHT) / (until or 1)
     versions = _assign_version_styles(runs)
+
     canvas = Canvas()
     canvas.text(_LEFT, 22, title, "big")
     rules = sorted(_to_x(seconds, scale) for seconds in event_labels)
@@ -84,10 +85,12 @@ def fleet_view(
             )
         if name in crashes:
             _draw_crash(canvas, (_to_x(crashes[name], scale), _to_x(until, scale)), y)
+
     _draw_events(canvas, event_labels, scale, bottom)
     bottom = _draw_faults(canvas, fault_spans, scale, bottom)
     _draw_axis(canvas, until, scale, bottom)
     _draw_legend(canvas, runs, versions, bottom + 40, has_crashes=bool(crashes))
+
     description = alt or _build_alt_text(title, runs, until)
     description += f" Crashed watchers: {len(crashes)}." if crashes else ""
     return Picture(

@@ -42,12 +42,14 @@ def cluster_overview(
     canvas.text(_LEFT, 22, title or "The cluster", "big")
     for x, head in _HEADINGS:
         canvas.text(x, _TOP - 12, head, "small follower")
+
     height = max(1, len(logs)) * _PITCH - (_PITCH - _ROW_HEIGHT)
     canvas.rect(_LEFT, _TOP, _CLIENT_WIDTH, height, "boxed")
     canvas.rect(_LEFT, _TOP, _CLIENT_WIDTH, height, "client-edge", stroke_width="2")
     for line, (text, style) in enumerate((("this notebook", "bold client"), ("nats-py", "small"))):
         base = _TOP + height / 2 + 16 * line
         canvas.text(_LEFT + _CLIENT_WIDTH / 2, base, text, style, text_anchor="middle")
+
     _draw_links(canvas, logs, blocked)
     newest = max(logs, key=lambda log: log.commit, default=ServerLog(""))
     committed = {entry for entry in _list_writes(newest) if entry.index <= newest.commit}
@@ -64,8 +66,10 @@ def cluster_overview(
                 canvas.text(_PROCESS_X, y + _ROW_HEIGHT + 12, note, "small client")
             canvas.arrow((_LEFT + _CLIENT_WIDTH + 2, y + 18), (_PROCESS_X - 3, y + 18), "client")
             canvas.text(_LINK_X + 6, y + 11, "requests", "small client")
+
     cuts, partition = describe_network([log.name for log in logs], blocked)
     bottom = draw_paragraph(canvas, _TOP + height + 20, " ".join(partition + cuts), "bold lost")
+
     description = " ".join((_build_alt_text(logs, client_at), *partition, *cuts))
     rows = []
     for log in logs:
@@ -125,6 +129,7 @@ def _draw_disk(canvas: Canvas, y: float, log: ServerLog, committed: set[LogEntry
     canvas.path(body, "fill")
     canvas.path(body, "ink-edge", stroke_width="1.4")
     canvas.path(f"M{left} {top}A{arc} 0 0 0 {right} {top}", "ink-edge", stroke_width="1.4")
+
     boxes = [(e.text, e in log.uncommitted) for e in _list_writes(log)]
     if behind := sum(entry.index > log.commit for entry in committed.difference(log.entries)):
         noun = "write" if behind == 1 else "writes"
@@ -132,6 +137,7 @@ def _draw_disk(canvas: Canvas, y: float, log: ServerLog, committed: set[LogEntry
     if len(boxes) > _MAX_ENTRIES:
         canvas.text(left + 3, y + 39, "…", "small")
     boxes = boxes[-_MAX_ENTRIES:]
+
     for column, (text, is_uncommitted) in enumerate(boxes):
         is_gap = behind and column == len(boxes) - 1
         x = left + 16 + column * (_ENTRY_WIDTH + 8)

@@ -278,10 +278,14 @@ def _plan_grid(replicas: Sequence[_Replica], first: int, name_width: float) -> _
     entries = [e for log in logs for e in (*log.entries, *log.truncated) if e.index >= first]
     nexts = [replica.pointers.next for replica in replicas if replica.pointers]
     last = max([*nexts, *(e.index for e in entries), *(log.compacted for log in logs)], default=0)
+
     min_pitch = _COMPACTED_PITCH if any(log.compacted for log in logs) else _MIN_PITCH
     label = max((f"#{last} t{entry.term}" for entry in entries), key=len, default="")
     min_pitch = max(min_pitch, round(width(label, "small")) + 14)
     limit = int(space // min_pitch)
+
+    # These indexes are in order of priority. Each gets its own column if that still fits, and the
+    # indexes between two such columns share one.
     wanted = [
         last,
         *(log.truncated[-1].index for log in logs if log.truncated),
@@ -298,6 +302,7 @@ def _plan_grid(replicas: Sequence[_Replica], first: int, name_width: float) -> _
         if first <= index <= last and len(split) <= limit + 1:
             starts = split
     columns = tuple(map(range, starts, starts[1:]))
+
     needed = max((width(entry.text, _ENTRY_STYLE) for entry in entries), default=0) + 16
     pitch = min(round(needed), _MAX_PITCH, space // max(1, len(columns)))
     return _Grid(name_width, max(min_pitch, pitch), columns)

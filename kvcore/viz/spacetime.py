@@ -180,6 +180,7 @@ def space_time_diagram(
     clients = tuple(dict.fromkeys(call.client for call in timeline.operations))
     drawing = SpaceTimeCanvas.create(timeline.lanes, clients, timeline.span)
     drawing.canvas.text(16, 22, title, "big")
+
     for band in timeline.bands:
         drawing.draw_band(band.start, band.end, band.lanes, band.label, band.sides)
     drawing.draw_frame()
@@ -189,6 +190,7 @@ def space_time_diagram(
         )
     for outage in timeline.outages:
         drawing.draw_outage(outage.server, outage.start, outage.end, outage.label)
+
     _draw_messages(drawing, timeline)
     for call in timeline.operations:
         _draw_request_and_reply(drawing, call)
@@ -197,10 +199,12 @@ def space_time_diagram(
     for lane in timeline.lanes:
         _draw_bars(drawing, timeline, lane)
     drawing.finish()
+
     height = drawing.bottom + 34
     if timeline.left_out and not timeline.messages:  # or a follower would seem to ack on its own
         drawing.canvas.text(16, height + 8, timeline.left_out, "small follower")
         height += 16
+
     description = alt or _build_alt_text(title, timeline)
     table = (
         _build_event_table(timeline)
@@ -328,6 +332,7 @@ def _build_event_table(timeline: Timeline) -> Table:
         rows.append(
             (message.sent, (message.sender, label, message.receiver, arrived, message.outcome))
         )
+
     rows += [
         (band.start, (", ".join(band.lanes), band.label, "", _format_ms(band.end), ""))
         for band in timeline.bands
@@ -345,6 +350,7 @@ def _build_event_table(timeline: Timeline) -> Table:
         until = "ongoing" if interval.end is None else _format_ms(interval.end)
         rows.append((interval.start, (interval.server, interval.label, "", until, "")))
     rows += [(mark.at, (mark.server, mark.label, "", "", "")) for mark in timeline.marks]
+
     rows.sort(key=lambda row: row[0])
     columns = ("time", "source", "event", "to", "until", "outcome")
     return Table(columns, tuple((_format_ms(at), *cells) for at, cells in rows))

@@ -125,6 +125,8 @@ async def compare(
     message since it was copied. `step` reports progress by sequence number.
     """
     comparison = Comparison()
+
+    # Both sides are sorted by sequence, so if two sequences differ, the lower one has no match.
     original, copied = await _read_next(source, upto), await _read_next(target, upto)
     while original or copied:
         if original and (copied is None or original.seq < copied.seq):

@@ -96,6 +96,7 @@ def grade_quiz(
     """Grade a dict of quiz answers, or raise `Rejected`. A pass prints `takeaway`."""
     if not isinstance(answers, Mapping):
         raise Rejected(f"{name} is a {type(answers).__name__}", "a dict with one answer per key")
+
     missing = [key for key in questions if key not in answers]
     right_count = sum(
         key in answers and question.is_right(answers[key]) for key, question in questions.items()
@@ -103,6 +104,7 @@ def grade_quiz(
     score = (right_count, len(questions))
     if missing:
         raise Rejected(f"{name} has no {', '.join(missing)}", "one answer per key", score=score)
+
     for key, question in questions.items():
         value = answers[key]
         if question.choices and not any(
@@ -119,6 +121,7 @@ def grade_quiz(
                 hint=question.hint_for(value),
                 score=score,
             )
+
     right = f"{len(questions)} of {len(questions)}"
     return passed(f"{right}. {takeaway}" if takeaway else right)
 

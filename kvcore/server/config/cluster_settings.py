@@ -202,6 +202,7 @@ def validate(settings: ClusterSettings, server_name: str, *, jetstream: bool) ->
         )
     if settings.timers not in get_args(TimersName):
         raise ClusterError(f"--timers must be kvcore or nats, not {settings.timers!r}")
+
     if settings.password and settings.secret_file:
         raise ClusterError("set either a cluster secret file or a user and password, not both")
     if is_hash(settings.password):
@@ -210,6 +211,7 @@ def validate(settings: ClusterSettings, server_name: str, *, jetstream: bool) ->
     tls = settings.tls
     if tls is not None and not (tls.cert_file and tls.key_file and tls.ca_file):
         raise ClusterError("a cluster's TLS needs cert_file, key_file and ca_file")
+
     if settings.advertise:
         read_route(settings.advertise, "--cluster_advertise")
     secret = _read_secret(settings.secret_file) if settings.secret_file else b""

@@ -151,6 +151,7 @@ class _ConfigParser:
         start_line = self._line.number
         if len(scopes) > _MAX_DEPTH:
             raise ConfError(self._line, f"blocks nest deeper than {_MAX_DEPTH}")
+
         while True:
             previous_line = self._line
             self._skip(separators=True)
@@ -161,14 +162,19 @@ class _ConfigParser:
                 raise ConfError(
                     self._line, f"the block opened on line {start_line} is never closed"
                 )
+
+            # An unquoted password that contains a space can be parsed as a value and another key.
+            # Unless the key clearly starts a setting, keep it out of the "unknown field" error.
             line = self._line
             follows_value = bool(entries) and line == previous_line
             may_be_secret = follows_value and not _EVIDENT_KEY.match(self._text, self._position)
+
             key = self._read_key()
             self._skip(separators=False)
             if key.lower() == "include":
                 entries.update(self._include(len(scopes) + 1))
                 continue
+
             if self._peek() in (":", "="):
                 self._position += 1
                 self._skip(separators=False, newlines=True)

@@ -20,11 +20,13 @@ def load_class(reference: str) -> Any:
     file, colon, name = reference.rpartition(":")
     if not colon or not name.isidentifier():
         raise LoadError(f"{reference!r} is not FILE:CLASS, such as raft.py:MyRaft")
+
     path = Path(file).resolve()
     module_name = f"custom_{path.stem}"  # a file named random.py must not replace that module
     spec = spec_from_file_location(module_name, path)
     if not path.is_file() or spec is None or spec.loader is None:
         raise LoadError(f"there is no Python file {file}")
+
     module = module_from_spec(spec)
     sys.modules[module_name] = module  # dataclasses look up their module here
     if str(path.parent) not in sys.path:
@@ -37,6 +39,7 @@ def load_class(reference: str) -> Any:
         ]
         line = getattr(error, "lineno", None) or (lines[-1] if lines else 0)
         raise LoadError(f"{file}, line {line}: {type(error).__name__}: {error}") from error
+
     if not isinstance(loaded_class := getattr(module, name, None), type):
         classes = [
             key for key, value in vars(module).items() if _is_class_defined_in(value, module_name)

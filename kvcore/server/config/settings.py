@@ -115,11 +115,13 @@ def read(
     if name == "nats-server":
         values.setdefault("jetstream", False)
     _apply_flags(flag_values, values)
+
     settings = replace(Settings(), **values, warnings=tuple(warnings))
     settings = replace(settings, http_host=settings.http_host or settings.host)
     _validate(settings)
     if settings.cluster is None:
         return settings
+
     name, jetstream = settings.server_name, settings.jetstream
     try:
         cluster = cluster_settings.validate(settings.cluster, name, jetstream=jetstream)
@@ -141,12 +143,14 @@ def _apply_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, obje
         )
     if "sync_interval" in flag_values and flag_values.get("sync", values.get("sync")) != "interval":
         raise SettingsError("--sync-interval requires --sync interval")
+
     if "user" in flag_values or "token" in flag_values:
         values.pop("allows_anonymous", None)  # credentials in flags apply to all clients
     if ("user" in flag_values) != ("password" in flag_values):
         raise SettingsError("--user and --pass must be set together")
     if "user" in flag_values:
         values["users"] = (User(str(flag_values.pop("user")), str(flag_values.pop("password"))),)
+
     _apply_tls_flags(flag_values, values)
     try:
         cluster_settings.apply_flags(flag_values, values)
@@ -157,6 +161,7 @@ def _apply_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, obje
             values["consensus"] = load_class(str(flag_values.pop("consensus")))
         except LoadError as error:
             raise SettingsError(f"--consensus: {error}") from error
+
     if flag_values.pop("no_jetstream", False):
         flag_values["jetstream"] = False
     if flag_values.pop("debug_trace", False):

@@ -113,10 +113,14 @@ class SimulatedHost:
             StorageError: The server rejects the data on the disk.
         """
         assert self._process is None, f"{self.name} is already running"
+
+        # After a power cut, clients may still hold open connections. The rebooted host doesn't know
+        # them, so it responds to their data with a reset, as TCP does.
         self._loop.network.powered_off.pop(self.name, None)
         for transport in self._silent_connections:
             transport.power_on()
         self._silent_connections.clear()
+
         self.needs_manual_restart = False
         self.starts += 1
         self.note("start")
@@ -134,12 +138,14 @@ class SimulatedHost:
             self.state = HostState.CRASHED
             report_failure(self, self._loop, error)
             return
+
         self.state = HostState.UP
         for hostname in (self.name, "localhost"):
             listener = self._loop.network.listen(
                 lambda: SimulatedConnection(process), hostname, self.config.port, self.name
             )
             self._listeners.append(listener)
+
         if self.rules:
             self.apply_rules()
         if self.config.cluster is not None:

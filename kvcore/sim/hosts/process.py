@@ -131,6 +131,7 @@ class SimulatedProcess:
         self._loop = loop
         self._clock = host.clock
         self._rng = rng
+
         self._engines = factories.make_engines(host.disk)
         config = host.config
         self._runs_custom_code = (
@@ -146,6 +147,7 @@ class SimulatedProcess:
             host.sink,
         )
         self._runner = EffectRunner(self, host.sync_policy)
+
         self._planned_stop: Callable[[], None] | None = None
         self._effects_until_stop = 0
         self._stop_timer: asyncio.TimerHandle | None = None
@@ -166,6 +168,7 @@ class SimulatedProcess:
         self._flush_timer: asyncio.TimerHandle | None = None
         self._last_conn = 0
         self._replayed_clients: dict[int, int] = {}  # connection IDs, by recorded ID
+
         if self._clock.date_ahead:
             self.node.handle(ClockSet(self._clock.date_ahead), self._clock.now)
 

@@ -125,6 +125,7 @@ async def interleave(
     for name, task in tasks.items():
         gates[name].set_on_arrival(arrival)
         task.add_done_callback(lambda _task: arrival.set())
+
     try:
         while ready := await _wait_for_ready_clients(tasks, gates, arrival, idle_timeout):
             if len(run.order) == bound:
@@ -135,6 +136,7 @@ async def interleave(
             gates[chosen].deliver_next()
     finally:
         await _cancel_and_wait(tasks)
+
     for name, task in tasks.items():
         if task.cancelled():
             continue

@@ -185,6 +185,7 @@ class VirtualLoop(asyncio.base_events.BaseEventLoop):
             raise self._make_stall_error(
                 f"Virtual time has not advanced for {_MAX_ITERATIONS_PER_TICK:,} iterations"
             )
+
         before, now = (
             self._iteration_start,
             self._iteration_start.refresh_if_older(_CPU_SAMPLE_SECONDS),
@@ -192,10 +193,12 @@ class VirtualLoop(asyncio.base_events.BaseEventLoop):
         if now is before:
             return
         self._iteration_start = now
+
         if self.observers and self._observed_at.is_past(_OBSERVER_INTERVAL_SECONDS, now):
             self._observed_at = now
             for observe in list(self.observers):
                 observe()
+
         if before.is_past(_LONG_ITERATION_SECONDS, now):  # long computations are exempt
             self._deadline = self._deadline.later(now.used - before.used, now.wall - before.wall)
         if now.used > self._deadline.used or now.wall > self._deadline.wall:
@@ -357,9 +360,14 @@ class _VirtualSelector:
     def select(self, timeout: float | None) -> tuple[()]:
         loop = self._loop
         loop.check_time()
+
+        # `timeout` is 0 if asyncio has work to do now. Otherwise it is the time until the next
+        # timer (at most a day), or None if there is no timer.
         loop.run_idle_action(is_idle=timeout != 0)
         if loop.is_ready:
             return ()
+
+        # Without a timer, a real loop would wait for I/O. A simulation has no real I/O to wake it.
         if timeout is None:
             raise loop.make_deadlock_error()
         if timeout > 0:

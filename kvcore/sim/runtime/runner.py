@@ -107,6 +107,8 @@ def run_task(
     loop.start_statement()
     try:
         with outside_event_loop(), _handle_interrupts(loop, cancel):
+            # `cancel` only requests the cancellation. The loop must run again for the task to
+            # receive it and clean up.
             for _ in range(_MAX_CANCEL_ATTEMPTS):
                 try:
                     value: T = loop.run_until_complete(main)
@@ -130,6 +132,7 @@ def run_task(
         loop.describe_wait = str
         if not main.done():
             main.cancel()
+
     raise reason.with_traceback(None) if reason else asyncio.CancelledError
 
 
