@@ -326,9 +326,11 @@ class Driver:
         except (StorageError, OSError, CustomCodeError) as error:
             self.fail(self._describe_error(error))
             return False
-        return True
+        return not self._is_stopped
 
     def _take_effects(self) -> Effects:
+        if self._is_stopped:
+            return Effects()  # the node has just failed while handling an event
         with self._limit_custom_code():
             return self._core.effects()
 
