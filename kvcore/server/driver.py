@@ -305,9 +305,9 @@ class Driver:
 
         self._update_backpressure()
         self._set_timer()
-        if self._sync_waiter is not None and self._runner.is_settled:
-            self._sync_waiter.set_result(None)
-            self._sync_waiter = None
+        waiter = self._sync_waiter
+        if waiter is not None and not waiter.done() and self._runner.is_settled:
+            waiter.set_result(None)
 
     def _apply_effects(self) -> bool:
         """Apply the node's pending effects. Return False if the server has stopped."""
