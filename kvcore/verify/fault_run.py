@@ -333,8 +333,9 @@ def fault_run(seed: int, config: FaultRunConfig | None = None) -> FaultRunResult
 
     # An "edit" fault may lower the history limit for a while. The revisions that this removes must
     # not count as lost writes.
-    is_edited = any(fault.name == "edit" for fault in outcome.faults)
-    kept = SHORT_HISTORY if is_edited else config.work.history_limit
+    kept = config.work.history_limit
+    if any(fault.name == "edit" for fault in outcome.faults):
+        kept = min(kept, SHORT_HISTORY)
     outcome.violations += check_history(outcome.history, outcome.log, kept=kept)
     verdict = check_linearizability(outcome.history)
     if verdict.result == "invalid":
