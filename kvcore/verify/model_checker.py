@@ -29,7 +29,8 @@ The checked properties are those of Raft Figure 3. Some refer to the past, so ea
 a `ModelHistory` of leaders and commits. A compacted log is treated as if it still had its committed
 prefix. `invariants.py` checks the same properties in a running simulation.
 
-Clocks, leases and leadership transfer are not modeled; `tests/raft/` has randomized tests for them.
+Clocks, leases, leadership transfer and requests with a stale term are not modeled; `tests/raft/`
+has randomized tests for them.
 Without a clock, a leader promotes only a learner that has every committed entry.
 """
 
@@ -315,7 +316,7 @@ class ModelChecker:
         """Run a script; return the final state, the event descriptions and any counterexample.
 
         Lines are "campaign a", "propose a", "restart a", "sync a", "trim a", "heartbeat a",
-        "change a d" (a adds, promotes or removes d), "leave d", "a>b" (delivers the newest message
+        "change a d" (a adds, promotes or removes d), "leave d", "a>b" (delivers one message
         from a to b) and "lose" (loses all messages in flight).
         """
         global_state, events = self.first, tuple[str, ...]()
