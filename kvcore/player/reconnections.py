@@ -69,7 +69,8 @@ class ReconnectionReader:
         if not count:
             return False
 
+        # `publish_async` and old-style requests use inboxes that identify no client.
         latest = placements[count - 1]
-        if latest.reply_to:
+        if any(latest.reply_to.startswith(each.inboxes) for each in simulation.client_records):
             return latest.reply_to.startswith(record.inboxes)
         return find_server(simulation, record, latest.at) == latest.server
