@@ -5,7 +5,7 @@ that client's reconnections move it.
 """
 
 from bisect import bisect_right, insort
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from urllib.parse import urlparse
 
@@ -47,11 +47,14 @@ class ReconnectionReader:
         """Record where the card with this name is drawn."""
         insort(self._placements.setdefault(name, []), placement, key=lambda each: each.at)
 
-    def forked(self, at: Nanos) -> "ReconnectionReader":
-        """Return a reader for a fork at `at`. It reads the earlier reconnections again."""
+    def forked(self, is_kept: Callable[[str, Nanos], bool]) -> "ReconnectionReader":
+        """Return a reader for a fork. It reads the earlier reconnections again.
+
+        `is_kept(name, at)` returns whether the fork keeps a card's placement.
+        """
         reader = ReconnectionReader()
         for name, placements in self._placements.items():
-            reader._placements[name] = [each for each in placements if each.at < at]
+            reader._placements[name] = [each for each in placements if is_kept(name, each.at)]
         return reader
 
     def read(self, simulation: Simulation) -> Iterator[tuple[Nanos, str, str]]:
