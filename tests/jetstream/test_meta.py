@@ -223,6 +223,8 @@ def test_placement_ranks_disk_level_after_silent_and_joining_but_before_replica_
     ]
     chosen = place_replicas(StreamConfig(name="A", num_replicas=5), places)
     assert chosen == ("busy", "nearly full", "full", "joining", "silent")
+    chosen = place_replicas(StreamConfig(name="A", num_replicas=5, storage="memory"), places)
+    assert chosen == ("nearly full", "busy", "full", "joining", "silent")
 
 
 def test_placement_accounts_for_concurrent_creates():
