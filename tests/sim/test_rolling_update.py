@@ -44,3 +44,22 @@ def test_a_rolling_update_loses_no_acked_write_and_has_no_long_gap():
 
     with Simulation(3) as simulation:
         simulation.run(scenario(simulation))
+
+
+def test_stopping_leader_hands_over_during_a_scale_down():
+    async def scenario(simulation):
+        js = (await simulation.connect(servers=simulation.urls[-1:])).jetstream()
+        kv = await js.create_key_value(bucket="b", replicas=3)
+        config = (await js.stream_info("KV_b")).config
+        simulation.slow_links("n2", 0.01)  # so only n3, which is about to leave, is caught up
+        await kv.put("k", b"v")
+        await asyncio.sleep(0.5)
+
+        await js.update_stream(config, num_replicas=2)
+        await asyncio.sleep(0.01)
+        simulation.shut_down("n1")
+        await asyncio.sleep(LONGEST_GAP_MS / 1000)
+        assert simulation.leader("KV_b") in ("n2", "n3")
+
+    with Simulation(3, seed=1, like="nats") as simulation:
+        simulation.run(scenario(simulation))
