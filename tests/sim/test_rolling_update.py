@@ -4,6 +4,7 @@ import asyncio
 from itertools import pairwise
 
 from kvcore.limits import MILLISECOND_NS
+from kvcore.node.io import StopMode, StopRequested
 from kvcore.node.monitor.request import build_default_query
 from kvcore.sim.simulation import Simulation
 
@@ -62,4 +63,25 @@ def test_stopping_leader_hands_over_during_a_scale_down():
         assert simulation.leader("KV_b") in ("n2", "n3")
 
     with Simulation(3, seed=1, like="nats") as simulation:
+        simulation.run(scenario(simulation))
+
+
+def test_lame_duck_keeps_a_bucket_that_shrinks_to_it():
+    async def scenario(simulation):
+        js = (await simulation.connect(servers=simulation.urls[-1:])).jetstream()
+        await js.create_key_value(bucket="b", replicas=3)
+        config = (await js.stream_info("KV_b")).config
+        simulation.slow_links("n1", 0.05)
+        group = simulation.host("n1").node.groups["KV_b"]
+        term = group.term
+
+        update = asyncio.create_task(js.update_stream(config, num_replicas=1))
+        while group.list_possible_leaders() != ("n1",):
+            await asyncio.sleep(0.001)
+        simulation.host("n1")._process.event(StopRequested(StopMode.LAME_DUCK))
+        await asyncio.sleep(2)
+        update.cancel()
+        assert group.term == term, "a successor would hand leadership straight back"
+
+    with Simulation(3, seed=1) as simulation:
         simulation.run(scenario(simulation))
