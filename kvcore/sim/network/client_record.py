@@ -59,7 +59,8 @@ class ClientRecord:
         async def watch_handshake() -> None:
             __tracebackhide__ = True
             began = self._network.clock.now
-            *others, current = (url.geturl() for url in client.servers)  # nats-py rotates them
+            current = client._current_server.uri.geturl()  # noqa: SLF001 - no public way
+            others = [url.geturl() for url in client.servers if url.geturl() != current]
             await handshake()
             self.connections.append((began, [current, *others]))
 
