@@ -104,6 +104,16 @@ def test_consumer_with_extreme_backoff_survives_restart():
     assert harness.reopened().consumers == harness.stream.consumers
 
 
+def test_consumer_that_starts_beyond_int64_survives_restart():
+    api = ApiHarness()
+    api.make()
+    api.ask("STREAM.PURGE.KV_b", {"seq": 2**63 - 1})
+    api.put("k")
+    api.watch(deliver_policy="new")
+    api.restarted()
+    assert api.streams["KV_b"].consumers["c1"].start_seq == 2**63
+
+
 def test_rejects_too_many_subjects_or_filters():
     api = ApiHarness()
     many = [f"$KV.b.{n}.*" for n in range(257)]
