@@ -293,6 +293,7 @@ CONSUMER_ERRORS = [
     (PUSH, ".a\\b", (400, 10127)),
     (PUSH, ".a/b", (400, 10127)),
     ({**PUSH, "name": "a b"}, "", (500, 10052)),
+    ({**PUSH, "name": "é" * 128}, "", (400, 10102)),
     ({**PUSH, "opt_start_seq": 4}, ".c", (400, 10094)),
     ({**PUSH, "deliver_policy": "last_per_subject"}, ".c", (400, 10094)),
     ({**PUSH, "deliver_policy": "by_start_sequence"}, ".c", (400, 10094)),
@@ -301,6 +302,7 @@ CONSUMER_ERRORS = [
     ({**PUSH, "priority_groups": ["x"]}, ".c", (400, 10196)),
     ({**PUSH, "description": "x" * 4097}, ".c", (400, 10107)),
     ({**PUSH, "metadata": {"k": "x" * 200_000}}, ".c", (400, 10135)),
+    ({"deliver_subject": "x" * 2**20}, ".c", (400, 10054)),
 ]
 
 
