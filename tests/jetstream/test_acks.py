@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from kvcore import limits
 from kvcore.jetstream.acks import parse_nak_delay
 from kvcore.jetstream.commands import DeleteMessage, Expire, Purge
 from kvcore.jetstream.consumer import redelivery
@@ -336,13 +337,17 @@ def test_malformed_acknowledgement_is_ignored(api, subject):
     assert counters(api) == (1, 0, 0)
 
 
-def test_acks_in_one_iteration_are_batched_into_one_command(api):
+@pytest.mark.parametrize(
+    ("batch_bytes", "replies"), [(limits.ACK_BATCH_BYTES, ["r r r"]), (2, ["", "", "r r", "r"])]
+)
+def test_acks_in_one_iteration_are_batched_before_replies(api, monkeypatch, batch_bytes, replies):
+    monkeypatch.setattr(limits, "ACK_BATCH_BYTES", batch_bytes)
     messages = put_and_deliver(api, "a", "b", "c")
     consumers = api.hosted["KV_b"]
     for message in messages:
-        consumers.on_acknowledgement(message.reply, "", b"+ACK", api.now)
+        consumers.on_acknowledgement(message.reply, "r", b"+ACK", api.now)
     consumers.poll(api.now, api.subscribed.__contains__)
-    assert len(consumers.drain_progress()) == 1
+    assert [command.replies for command in consumers.drain_progress()] == replies
     assert consumers.drain_progress() == []
 
 
