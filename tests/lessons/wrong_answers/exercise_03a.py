@@ -59,6 +59,15 @@ async def increment_three_tries(kv, key):
     return await _retry(_increment_once, kv, key, tries=3)
 
 
+@wrong_answer(hint="wait")
+async def increment_backoff_without_cap(kv, key):
+    for attempt in range(29):
+        with contextlib.suppress(KeyWrongLastSequenceError):
+            return await _increment_once(kv, key)
+        await asyncio.sleep(0.001 * 2**attempt)
+    return await _increment_once(kv, key)
+
+
 @wrong_answer(hint="retries_stale_revision")
 async def increment_retry_without_reading(kv, key):
     number, revision = await _read_counter(kv, key)
