@@ -72,7 +72,6 @@ HINTS = ELECTION_HINTS | {
     "leadership_not_reported": "The candidate has a majority, but kvcore sees no leader. What is self.leader, and when is propose allowed?",
     "sends_wrong_term": "In Build 3, every term was 1. Now they differ: where does send_entries get `term` and `previous_term`?",
     "sends_first_entry": "previous_index is the follower's next index minus 1. Does the next index start at the leader's last index + 1? After an ack, is it the reply's index + 1?",
-    "wrong_last_entry": "Voters compare logs. Send the index of your last entry, then that entry's term. If you do, has on_append added an entry to self.log twice?",
     "steps_down_early": "One unanswered heartbeat doesn't mean that the leader is partitioned, because messages can be delayed. What should a leader do when its timer fires?",
     "never_replicates": "This server still lacks the entry after several heartbeats. Milestone 2 begins here: does the leader send every missing entry, and what does a follower do with it?",
     "never_commits": "Every server has the entry, but it is not committed. Does each follower reply? Does the leader record the reply's index, and compute `commit` from the match indexes?",
