@@ -111,7 +111,9 @@ def find_duplicate_entries(group: RaftHarness) -> Rejected | None:
     """Return a rejection for a `self.log` that has an entry twice. The stored log hides that."""
     for name in group.names:
         log = getattr(group.consensus(name), "log", None)
-        entries = [each for each in log if isinstance(each, Entry)] if isinstance(log, list) else []
+        if not isinstance(log, list | tuple):
+            continue
+        entries = [each for each in log if isinstance(each, Entry)]
         if len(set(entries)) < len(entries):
             observed = f"{name}'s log has the entries {[entry.index for entry in entries]}"
             return Rejected(
