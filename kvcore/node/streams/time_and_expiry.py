@@ -1,4 +1,4 @@
-"""Expire a stream's messages, and replicate the time that their age is measured in.
+"""Keep and replicate a stream's time, and expire its messages by that time.
 
 Expiry goes through the log. If each replica used its own clock, they could disagree on whether a
 key exists, and so on the result of a compare-and-set. See also `jetstream/clocks.py`.
@@ -12,8 +12,8 @@ from kvcore.node.consensus.group import AnyGroup
 from kvcore.node.streams.writer import StreamWriter
 
 
-class ExpiryTimer:
-    """Proposes one stream's `Expire` and `SetDate` commands. A follower calls only `follow`."""
+class TimeAndExpiry:
+    """Proposes a stream's `SetDate` and `Expire` commands. Followers call only `follow_leader`."""
 
     def __init__(
         self,
@@ -31,7 +31,7 @@ class ExpiryTimer:
         self._is_expiry_proposed = False
         self._synced_members = group.members  # the members when the time was last replicated
 
-    def follow(self) -> None:
+    def follow_leader(self) -> None:
         """Learn the stream's time from the leader's last applied command."""
         self._stream_clock.follow(self._stream.time)
 
