@@ -20,9 +20,9 @@ from kvcore.jetstream.api.direct_get import DirectGets
 from kvcore.jetstream.stream.config import StreamConfig
 from kvcore.jetstream.stream.stream import Stream
 from kvcore.node.config import NodeConfig
-from kvcore.node.consensus.group import AnyGroup
 from kvcore.node.routing.broker import Broker
 from kvcore.node.routing.router import InternalSubscription, Publication
+from kvcore.node.streams.writer import StreamGroup
 
 READS = "kvcore.reads"
 ANY = "any"
@@ -48,7 +48,7 @@ class FollowerReads:
 
     def __init__(
         self,
-        group: AnyGroup,
+        group: StreamGroup,
         stream: Stream,
         server: NodeConfig,
         broker: Broker,

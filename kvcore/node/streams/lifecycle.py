@@ -26,8 +26,9 @@ from kvcore.node.consensus.log_store import (
     select_engine,
 )
 from kvcore.node.streams.mirrors import Mirrors
-from kvcore.node.streams.replica import StreamGroup, StreamReplica
+from kvcore.node.streams.replica import StreamReplica
 from kvcore.node.streams.replicas import StreamReplicas
+from kvcore.node.streams.writer import StreamGroup
 from kvcore.node.tracer import Tracer
 from kvcore.storage import keys
 from kvcore.storage.overlay import Overlay

@@ -8,8 +8,7 @@ from kvcore.jetstream.clocks import Clock, StreamClock
 from kvcore.jetstream.commands import Expire, SetDate
 from kvcore.jetstream.stream.stream import Stream
 from kvcore.limits import Nanos
-from kvcore.node.consensus.group import AnyGroup
-from kvcore.node.streams.writer import StreamWriter
+from kvcore.node.streams.writer import StreamGroup, StreamWriter
 
 
 class TimeAndExpiry:
@@ -17,7 +16,7 @@ class TimeAndExpiry:
 
     def __init__(
         self,
-        group: AnyGroup,
+        group: StreamGroup,
         stream: Stream,
         stream_clock: StreamClock,
         writer: StreamWriter,

@@ -25,8 +25,8 @@ from kvcore.jetstream.stream import consumer_config, consumer_state
 from kvcore.jetstream.stream.stream import Stream
 from kvcore.limits import Nanos
 from kvcore.node.config import NodeConfig
-from kvcore.node.consensus.group import AnyGroup
 from kvcore.node.routing.routes import Routes
+from kvcore.node.streams.writer import StreamGroup
 from kvcore.raft.progress import Progress
 
 HOST = "kvcore.host"
@@ -44,7 +44,7 @@ class WatchHosts:
     """
 
     def __init__(
-        self, group: AnyGroup, stream: Stream, config: NodeConfig, clock: Clock, routes: Routes
+        self, group: StreamGroup, stream: Stream, config: NodeConfig, clock: Clock, routes: Routes
     ) -> None:
         self.is_enabled = config.spreads_watches and config.cluster is not None
         self.deadline: Nanos | None = None
