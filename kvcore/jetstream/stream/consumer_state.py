@@ -6,8 +6,8 @@ floor is settled, that is, needs no further ack. The floor is a pair: a consumer
 counts deliveries, and a stream sequence, which can have gaps.
 
 The running consumer on the leader has one copy of the state. The stream has a second, which lags
-slightly because only `Acked` commands update it. Each command carries the ack log of one event-loop
-iteration, with three numbers per event:
+slightly because only `Acked` commands update it. The events of one event-loop iteration go into one
+or more commands. Each command carries an ack log, with three numbers per event:
 
     stream sequence u64, consumer sequence u64, delivery count u64
         (count 0: acknowledged; count 2^64 - 1: `max_deliver` reached)
