@@ -207,3 +207,15 @@ def test_code_in_the_text_runs_when_pasted(folder, lesson):
     cells, start = solve(lesson, folder)
     blocks = re.findall(r"(?s)```python\n(.*?)```", "\n".join(cells.values()))
     assert run_cells([*start, "".join(blocks) + "print('done')"], folder)[-1].endswith("done\n")
+
+
+@pytest.mark.slow
+def test_build_4_experiments_wait_for_slow_elections(folder):
+    cells, start = solve("b4", folder)
+    slow_down = "Elections.election_timeout = lambda self: self.rng.randint(1500, 3000) * 10**6"
+    experiments = [cells["cell-18"], cells["cell-20"], cells["cell-22"]]
+
+    *_, first_put, failover, crashes = run_cells([*start, slow_down, *experiments], folder)
+    assert first_put == "Elections: yours (it passes b4c)\nthe first put has revision 1\n"
+    assert float(failover.rpartition("seconds:")[2]) > 1
+    assert crashes.endswith("every acknowledged put survived: True\n")

@@ -28,10 +28,7 @@ async def measure_failover(cluster: BaseCluster, bucket: str) -> float:
     leader = await cluster.leader(bucket)
     await cluster.crash(leader)
     crashed_at = cluster.time()
-    while not await cluster.leader(bucket):
-        if cluster.time() > crashed_at + _ELECTION_LIMIT_SECONDS:
-            raise TimeoutError(f"no new leader within {_ELECTION_LIMIT_SECONDS} s")
-        await asyncio.sleep(_PAUSE_SECONDS)
+    await _wait_for_leader(cluster, bucket)
     seconds = cluster.time() - crashed_at
     await cluster.restart(leader)
     await asyncio.sleep(1)
@@ -42,9 +39,9 @@ async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple
     """Crash `count` leaders under load, and return the counts of acked and surviving puts."""
     acked = []
     for number in range(count):
-        leader = await cluster.leader("shop")
+        leader = await _wait_for_leader(cluster, "shop")
         for put_number in range(5):
-            if put_number == 3 and leader:
+            if put_number == 3:
                 await cluster.crash(leader)
             key = f"k{number}.{put_number}"
             try:
@@ -52,9 +49,20 @@ async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple
                 acked.append(key)
             except (nats.errors.Error, nats.js.errors.Error):
                 await asyncio.sleep(_PAUSE_SECONDS)
-        if leader:
-            await cluster.restart(leader)
-        await asyncio.sleep(1)
+
+        await cluster.restart(leader)
+        await _wait_for_leader(cluster, "shop")  # a learner's election can take seconds
+        await asyncio.sleep(1)  # the restarted server catches up
+
     async with asyncio.timeout(10):  # `keys` can hang if a replica is lost
         stored = await kv.keys()
     return len(acked), len(set(acked) & set(stored))
+
+
+async def _wait_for_leader(cluster: BaseCluster, bucket: str) -> str:
+    deadline = cluster.time() + _ELECTION_LIMIT_SECONDS
+    while not (leader := await cluster.leader(bucket)):
+        if cluster.time() > deadline:
+            raise TimeoutError(f"no new leader within {_ELECTION_LIMIT_SECONDS} s")
+        await asyncio.sleep(_PAUSE_SECONDS)
+    return leader
