@@ -91,6 +91,7 @@ def test_jupyterlab_requires_token_reaches_servers_and_runs_part_one(
         in_lab = partial(project.do, "exec", "-T", "lab")
         assert in_lab("python3", "-c", INSPECT_LAB).split() == ["10001", "True"]
         assert in_lab("python3", "-c", FIND_ENV).split() == []
+        assert in_lab("sh", "-c", "echo $KVCORE_LAB_IMAGE").split() == ["1"]
         cell = re.search(r"```python\n([^`]*Cluster\.nats[^`]*)```", GUIDE)[1]
         assert in_lab("python3", "-c", RUN_TWICE, cell).split() == ["1", "2"]
         assert "kvcore" in project.do("exec", "-T", "n1", "kvcore", "serve", "--version")

@@ -35,16 +35,21 @@ def read_lesson(number):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("number", "tool", "advice"),
-    [("17", "Docker", "unset DOCKER_HOST"), ("18", "nats-server", "Install nats-server")],
+    ("number", "tool", "lab_image", "advice"),
+    [
+        ("17", "Docker", "", "unset DOCKER_HOST"),
+        ("18", "nats-server", "", "Install nats-server"),
+        ("17", "Docker", "1", "install the course and Docker on your own machine"),
+    ],
 )
-def test_lesson_advises_once_and_marks_each_recorded_result(number, tool, advice):
+def test_lesson_advises_once_and_marks_each_recorded_result(number, tool, lab_image, advice):
     notebook = read_lesson(number)
     notebook.cells.insert(0, nbformat.v4.new_code_cell(HIDE_TOOLS))
-    cells = run(notebook, KVCOURSE_RECORDED="").cells[1:]
+    cells = run(notebook, KVCOURSE_RECORDED="", KVCORE_LAB_IMAGE=lab_image).cells[1:]
     outputs = [output for cell in cells for output in cell.get("outputs", ())]
     assert not [output for output in outputs if output.output_type == "error"]
     assert join_outputs(outputs).replace("\n", " ").count(advice) == 1
+    assert ("run the lesson again" in join_outputs(outputs)) == (not lab_image)
     assert any("<img alt=" in output.get("data", {}).get("text/markdown", "") for output in outputs)
     for stored, cell in zip(read_lesson(number).cells, cells, strict=True):
         label, _, result = join_outputs(cell.get("outputs", ())).partition("\n")
