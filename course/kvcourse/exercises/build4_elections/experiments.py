@@ -63,6 +63,9 @@ async def _wait_for_leader(cluster: BaseCluster, bucket: str) -> str:
     deadline = cluster.time() + _ELECTION_LIMIT_SECONDS
     while not (leader := await cluster.leader(bucket)):
         if cluster.time() > deadline:
-            raise TimeoutError(f"no new leader within {_ELECTION_LIMIT_SECONDS} s")
+            raise TimeoutError(
+                f"No new leader within {_ELECTION_LIMIT_SECONDS} s. "
+                "Does the election timeout grow with each term?"
+            )
         await asyncio.sleep(_PAUSE_SECONDS)
     return leader
