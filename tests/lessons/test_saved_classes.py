@@ -210,12 +210,13 @@ def test_code_in_the_text_runs_when_pasted(folder, lesson):
 
 
 @pytest.mark.slow
-def test_build_4_experiments_wait_for_slow_elections(folder):
+@pytest.mark.parametrize("timeout_ms", ["randint(1500, 3000)", "randint(150, 300) * 2**self.term"])
+def test_build_4_experiments_wait_for_slow_elections(folder, timeout_ms):
     cells, start = solve("b4", folder)
-    slow_down = "Elections.election_timeout = lambda self: self.rng.randint(1500, 3000) * 10**6"
+    slow_down = f"Elections.election_timeout = lambda self: self.rng.{timeout_ms} * 10**6"
     experiments = [cells["cell-18"], cells["cell-20"], cells["cell-22"]]
 
     *_, first_put, failover, crashes = run_cells([*start, slow_down, *experiments], folder)
     assert first_put == "Elections: yours (it passes b4c)\nthe first put has revision 1\n"
-    assert float(failover.rpartition("seconds:")[2]) > 1
+    assert float(failover.rpartition("seconds:")[2]) >= 1
     assert crashes.endswith("every acknowledged put survived: True\n")

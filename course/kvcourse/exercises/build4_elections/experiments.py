@@ -12,6 +12,7 @@ from kvcourse.exercises.build4_elections.reference import Reference
 
 _PAUSE_SECONDS = 0.02
 _ELECTION_LIMIT_SECONDS = 30
+_LATE_ELECTION_LIMIT_SECONDS = 3600  # a learner's election timeout may double in every term
 
 
 class NaiveElections(Reference):
@@ -28,7 +29,7 @@ async def measure_failover(cluster: BaseCluster, bucket: str) -> float:
     leader = await cluster.leader(bucket)
     await cluster.crash(leader)
     crashed_at = cluster.time()
-    await _wait_for_leader(cluster, bucket)
+    await _wait_for_leader(cluster, bucket, _ELECTION_LIMIT_SECONDS)
     seconds = cluster.time() - crashed_at
     await cluster.restart(leader)
     await asyncio.sleep(1)
@@ -39,7 +40,7 @@ async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple
     """Crash `count` leaders under load, and return the counts of acked and surviving puts."""
     acked = []
     for number in range(count):
-        leader = await _wait_for_leader(cluster, "shop")
+        leader = await _wait_for_leader(cluster, "shop", _LATE_ELECTION_LIMIT_SECONDS)
         for put_number in range(5):
             if put_number == 3:
                 await cluster.crash(leader)
@@ -51,7 +52,7 @@ async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple
                 await asyncio.sleep(_PAUSE_SECONDS)
 
         await cluster.restart(leader)
-        await _wait_for_leader(cluster, "shop")  # a learner's election can take seconds
+        await _wait_for_leader(cluster, "shop", _LATE_ELECTION_LIMIT_SECONDS)
         await asyncio.sleep(1)  # the restarted server catches up
 
     async with asyncio.timeout(10):  # `keys` can hang if a replica is lost
@@ -59,13 +60,10 @@ async def crash_leaders(cluster: BaseCluster, kv: KeyValue, count: int) -> tuple
     return len(acked), len(set(acked) & set(stored))
 
 
-async def _wait_for_leader(cluster: BaseCluster, bucket: str) -> str:
-    deadline = cluster.time() + _ELECTION_LIMIT_SECONDS
+async def _wait_for_leader(cluster: BaseCluster, bucket: str, limit_seconds: int) -> str:
+    deadline = cluster.time() + limit_seconds
     while not (leader := await cluster.leader(bucket)):
         if cluster.time() > deadline:
-            raise TimeoutError(
-                f"No new leader within {_ELECTION_LIMIT_SECONDS} s. "
-                "Does the election timeout grow with each term?"
-            )
+            raise TimeoutError(f"no new leader within {limit_seconds} s")
         await asyncio.sleep(_PAUSE_SECONDS)
     return leader
