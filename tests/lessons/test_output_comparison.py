@@ -12,7 +12,7 @@ from nbformat.v4 import new_code_cell, new_notebook, new_output
 
 from kvcore.lessons import COURSE
 from kvcore.viz import call_diagram
-from scripts.outputs import clean, find_notebooks
+from scripts.outputs import clean, execute, find_notebooks
 from tests.support.notebook import run
 
 pytestmark = pytest.mark.slow
@@ -30,6 +30,13 @@ from kvcore.lab import show_plot
 
 plt.plot([1, 2])
 show_plot("A line.")
+"""
+PRINT_SETTINGS = """
+import matplotlib
+from kvcore.viz.figure import has_widgets
+
+"not the last expression"
+print(matplotlib.rcParams["lines.linewidth"], "started" in globals(), has_widgets())
 """
 
 
@@ -86,6 +93,26 @@ def test_changed_output_names_the_command_but_an_error_does_not(name, lesson, tm
     report = run_nbval(tmp_path, *cells, name=name).partition(b"short test summary")[0]
     assert re.findall(rb"make outputs LESSON=(\S+)", report) == [lesson.encode()]
     assert find_notebooks(lesson, tmp_path) == [tmp_path / name]
+
+
+def test_personal_settings_change_no_output(tmp_path, monkeypatch):
+    (profile := tmp_path / "profile_default").mkdir()
+    files = {
+        profile / "ipython_config.py": 'c.InteractiveShell.ast_node_interactivity = "all"',
+        tmp_path / "own.rc": "lines.linewidth: 9",
+        tmp_path / "startup.py": "started = True",
+    }
+    for path, content in files.items():
+        path.write_text(content, "utf-8")
+    monkeypatch.setenv("IPYTHONDIR", str(tmp_path))
+    monkeypatch.setenv("MATPLOTLIBRC", str(tmp_path / "own.rc"))
+    monkeypatch.setenv("PYTHONSTARTUP", str(tmp_path / "startup.py"))
+    monkeypatch.setenv("KVCOURSE_WIDGETS", "0")
+
+    execute(notebook := new_notebook(cells=[new_code_cell(PRINT_SETTINGS)]), tmp_path)
+    (cell,) = clean(notebook).cells
+    assert cell.outputs == [new_output("stream", text="1.5 False True\n")]
+    assert b"PASSED lesson.ipynb::Cell 0" in run_nbval(tmp_path, cell)
 
 
 def test_make_outputs_removes_only_the_metadata_of_a_run():
