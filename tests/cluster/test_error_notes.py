@@ -32,7 +32,7 @@ def last_line(reply):
     ("cell", "error", "ending"),
     [
         ("await kv.put('a', 'text')", "TypeError", "must be bytes, not str"),
-        ("await kv.create('c', 5)", "TypeError", 'bytes, not int. Write b"text" or str(value)'),
+        ("await kv.create('c', 5)", "TypeError", 'must be bytes, not int. Write b"text" or str('),
         ("await kv.put('a', {'n': 1})", "TypeError", "json.dumps(value).encode()"),
         ("await kv.put('a', ['x'])", "TypeError", "json.dumps(value).encode()"),
         ("await kv.get(5)", "TypeError", "must be a str, not int"),
