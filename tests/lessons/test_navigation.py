@@ -23,7 +23,7 @@ def read_prose(path):
 
 
 def list_links(text):
-    return re.findall(r"\]\((?!https?:)([^)]+)\)", text)
+    return re.findall(r"\]\((?!https?:|attachment:)([^)]+)\)", text)
 
 
 def test_start_page_lists_every_part_and_lesson_with_its_duration():
