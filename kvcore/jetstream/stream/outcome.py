@@ -7,7 +7,7 @@ Consumers must process `stored`, then `markers`, then `removed`. The order matte
 can remove a message in the same command that stored it.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -161,9 +161,7 @@ class StreamDeleted(FrozenStruct):
 
 
 class SnapshotRestored(FrozenStruct):
-    """A meta group snapshot was installed. `before` holds the previous stream assignments."""
-
-    before: Mapping[str, StreamAssignment]
+    """A meta group snapshot was installed."""
 
 
 MetaResult: TypeAlias = (
