@@ -101,6 +101,16 @@ def test_follower_catches_up_from_large_backlog(monkeypatch, consensus, count, s
     assert servers.put(servers.client(leader), "b", "k", b"v")["seq"] == count + 1
 
 
+def test_idle_log_does_not_grow_after_an_edit_of_the_replica_count():
+    servers = ClusterHarness(3, consensus=SmallRaft)
+    servers.create("b")
+    servers.edit("b", 1)
+    group = servers.replica(servers.leader("b"), "b").group
+    last_index = group.last_index
+    servers.wait(3)
+    assert group.last_index == last_index
+
+
 def test_reads_lost_in_partition_do_not_delay_reelected_leader():
     with Simulation(3, seed=7, consensus=SmallRaft) as simulation:
 
