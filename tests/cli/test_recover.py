@@ -16,7 +16,9 @@ from kvcore.cli.recover import _open_stores, recover
 from kvcore.node.config import ClusterConfig
 from kvcore.node.consensus.identity import read_identity
 from kvcore.node.membership.recovery import StoredCluster
+from kvcore.node.membership.salvage import repair_groups
 from kvcore.sim.hosts.disk import DAMAGE_KINDS
+from kvcore.storage import keys
 from kvcore.storage.appendfile import AppendFile
 from kvcore.storage.base import Batch
 from kvcore.storage.files import OsFileSystem
@@ -134,6 +136,19 @@ def serve(stores):
     servers.start("a", cluster=ClusterConfig("C", 1), engines=tuple(stores))
     servers.until(servers.meta_leader)
     return servers
+
+
+def test_salvaged_store_applies_edits_after_losing_its_meta_log():
+    file = MemoryStorage()
+    servers = serve({"file": file})
+    servers.make("x", 1)
+    for history in range(2, 9):
+        servers.edit("x", 1, max_msgs_per_subject=history)
+    file.write(Batch([(keys.state(keys.META_GID), None)], [keys.entries(keys.META_GID)]))
+    repair_groups({"file": file}, "a")
+
+    reply = serve({"file": file}).edit("x", 1, max_msgs_per_subject=9)
+    assert reply["config"]["max_msgs_per_subject"] == 9
 
 
 @pytest.mark.slow
