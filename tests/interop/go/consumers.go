@@ -170,6 +170,11 @@ func ordered(r *recorder) {
 		batch, err := c.FetchNoWait(20)
 		r.batch("FetchNoWait "+one.name, batch, err)
 	}
+	// A fetch deletes the previous consumer in the background, which needs this case's connection.
+	r.until("the replaced consumers are deleted", func() bool {
+		info, err := s.Info(ctx)
+		return err == nil && info.State.Consumers == 5
+	})
 	_, err := r.js.OrderedConsumer(ctx, "no_stream", jetstream.OrderedConsumerConfig{})
 	r.noteError("OrderedConsumer(no stream)", err)
 }
