@@ -171,6 +171,7 @@ func ordered(r *recorder) {
 		r.batch("FetchNoWait "+one.name, batch, err)
 	}
 	// A fetch deletes the previous consumer in the background, which needs this case's connection.
+	// One consumer remains for each of the five configurations.
 	r.until("the replaced consumers are deleted", func() bool {
 		info, err := s.Info(ctx)
 		return err == nil && info.State.Consumers == 5
