@@ -88,6 +88,12 @@ class LogReturnsText(LogLengthPrefix):
         return [record.decode("latin-1") for record in super().records()]
 
 
+@wrong_answer(hint="returns_text")
+class LogReturnsMemoryviews(LogLengthPrefix):
+    def records(self):
+        return map(memoryview, super().records())
+
+
 @wrong_answer(hint="loses_final_record")
 class LogStripsZeros(LogLengthPrefix):
     def __init__(self, file):
