@@ -11,7 +11,7 @@ from contextlib import suppress
 from nats.js.errors import KeyWrongLastSequenceError
 
 from kvcourse.exercises.extra1_multi_key.a_multi_key_update import save_with_random_version
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import WrongAnswer, wrong_answer
 
 
 async def _put_parts(kv, version, html, css):
@@ -43,6 +43,22 @@ async def save_named_after_html_only(kv, html, css, revision):
     version = hashlib.sha256(html).hexdigest()
     await _put_parts(kv, version, html, css)
     return await _switch_pointer(kv, version, revision)
+
+
+async def _save_revisions(kv, html, css, revision):
+    revisions = await kv.put("html", html), await kv.put("css", css)
+    return await _switch_pointer(kv, json.dumps(revisions), revision)
+
+
+async def _load_revisions(kv):
+    pointer = await kv.get("current")
+    html, css = [
+        await kv.get(*part) for part in zip(("html", "css"), json.loads(pointer.value), strict=True)
+    ]
+    return html.value, css.value, pointer.revision
+
+
+pointer_holds_revisions = WrongAnswer((_save_revisions, _load_revisions), "overwrites_in_place")
 
 
 @wrong_answer(hint="pointer_first", part="save_page")
