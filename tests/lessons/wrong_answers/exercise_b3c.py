@@ -4,7 +4,12 @@ from kvcore.raft.custom import AppendReply
 from kvcourse.exercises.build3_replication.c_unreliable_network import (
     ReplicationBacktracksOnRejection,
 )
-from tests.support.wrong_answers import wrong_answer
+from tests.lessons.wrong_answers.exercise_b3b import AVERAGED_MEDIAN
+from tests.support.wrong_answers import edit_solution, wrong_answer
+
+ReplicationAveragesMiddleIndexes = edit_solution(
+    "b3c", "breaks_earlier_step", "matches[len(matches) // 2]", AVERAGED_MEDIAN
+)
 
 
 class _Base(ReplicationBacktracksOnRejection):
