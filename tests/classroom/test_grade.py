@@ -195,6 +195,24 @@ while True: signal.pause()
     eventually(lambda: has_exited(orphans[0]))
 
 
+@pytest.mark.slow
+def test_grades_and_kills_orphans_if_proc_hides_other_users(tmp_path, monkeypatch):
+    # This is what psutil does with `hidepid=1`, which only root could mount.
+    hide_processes = """
+import psutil
+def deny(*_args, **_options): raise psutil.AccessDenied(1)
+psutil.Process.children = deny
+"""
+    Path("sitecustomize.py").write_text(hide_processes, encoding="utf-8")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    command = f"tail -f /dev/null & echo $! >{tmp_path}/pid"
+    start = f"import subprocess; subprocess.run({command!r}, shell=True, env={{}}, process_group=0)"
+    submit("ada", [start, read_solution("b1b")])
+
+    assert grade_class()["ada"]["status"] == "ok"
+    assert has_exited(int(Path("pid").read_text(encoding="utf-8")))
+
+
 def has_exited(pid):
     try:
         return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE

@@ -5,6 +5,7 @@ import json
 import subprocess
 import sys
 from contextlib import closing, suppress
+from unittest.mock import Mock
 
 import nats
 import psutil
@@ -252,6 +253,17 @@ def test_power_cut_loses_unsynced_writes():
 
     with closing(cluster):
         run(cluster, main)
+
+
+def test_pause_and_crash_work_if_proc_hides_other_users(monkeypatch):
+    monkeypatch.setattr(psutil.Process, "children", Mock(side_effect=psutil.AccessDenied(1)))
+
+    with closing(Cluster.processes(1)) as cluster:
+        pid = cluster.members[0].pid
+        asyncio.run(cluster.pause())
+        assert psutil.Process(pid).status() == psutil.STATUS_STOPPED
+        asyncio.run(cluster.crash())
+        assert not is_running(pid)
 
 
 def test_sigterm_stops_server_and_removes_port_files(three):
