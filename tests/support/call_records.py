@@ -109,7 +109,7 @@ class Recorder:
 
     @property
     def js(self) -> nats.js.JetStreamContext:
-        return self.nc.jetstream()
+        return self.nc.jetstream(timeout=CALL_S)
 
     async def __call__(self, call: str, result: Awaitable[Any]) -> Any:
         """Await, record and return a result. On error, return a placeholder that raises."""
