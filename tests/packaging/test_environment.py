@@ -46,6 +46,7 @@ def test_environment_yml_matches_pyproject():
 def test_constraints_pin_every_dependency_within_its_range():
     lines = (ROOT / "scripts/constraints.txt").read_text().splitlines()
     pins = [Requirement(line) for line in lines if not line.startswith("#")]  # rejects index URLs
+    assert "nkeys" not in {pin.name for pin in pins}  # it has no wheel
     groups = (PROJECT["dependencies"], *PROJECT["optional-dependencies"].values())
     for dependency in (Requirement(text) for group in groups for text in group):
         versions = [str(pin.specifier).lstrip("=") for pin in pins if pin.name == dependency.name]
