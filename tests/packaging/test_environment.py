@@ -50,7 +50,10 @@ def test_constraints_pin_every_dependency_within_its_range():
     groups = (PROJECT["dependencies"], *PROJECT["optional-dependencies"].values())
     for dependency in (Requirement(text) for group in groups for text in group):
         versions = [str(pin.specifier).lstrip("=") for pin in pins if pin.name == dependency.name]
-        assert any(dependency.specifier.filter(versions)), f"{dependency}: run `make constraints`"
+        matches = list(dependency.specifier.filter(versions))
+        assert matches, f"{dependency}: run `make constraints`"
+        if dependency.marker:
+            assert len(matches) == 1, f"{dependency} overlaps the range of another platform"
 
 
 def test_installer_readme_and_workflow_name_the_supported_pythons():
