@@ -56,11 +56,12 @@ def test_constraints_pin_every_dependency_within_its_range():
             assert len(matches) == 1, f"{dependency} overlaps the range of another platform"
 
 
-def test_installer_readme_and_workflow_name_the_supported_pythons():
+def test_installer_docs_and_workflow_name_the_supported_pythons():
     oldest, *_, newest = PYTHONS
     assert PROJECT["requires-python"] == f">={oldest}"
     assert f"oldest={oldest[2:]} newest={newest[2:]}" in (ROOT / "scripts/install.sh").read_text()
-    assert f"Python {oldest} to {newest}" in (ROOT / "README.md").read_text()
+    for page in ("README.md", "docs/hosting.md"):
+        assert f"Python {oldest} to {newest}" in (ROOT / page).read_text(encoding="utf-8")
     workflow = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())
     assert workflow["jobs"]["test"]["strategy"]["matrix"]["python"] == PYTHONS
 
