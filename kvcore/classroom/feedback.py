@@ -6,7 +6,7 @@ from pathlib import Path
 import nbformat
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_output
 
-from kvcore.classroom.runners import GradingReport
+from kvcore.classroom.jobs import GradingReport
 from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises, parse_cells
 
 _MAX_CELLS = 200

@@ -1,8 +1,4 @@
-"""Grade one notebook in a process or a container of its own, and kill it at the time limit.
-
-The student's code can tamper with that process. So all that comes back from it is a `GradingReport`
-whose types and sizes are validated here.
-"""
+"""Grade one notebook in a process or a container of its own, and kill it at the time limit."""
 
 import os
 import secrets
@@ -13,50 +9,17 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from threading import Event, Timer
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
-from msgspec import Meta, Struct
 
-from kvcore.classroom.submissions import SubmittedLesson
+from kvcore.classroom.jobs import GradingJob, GradingReport
 from kvcore.cluster.docker import engine
 from kvcore.cluster.local.watchdog import CleanupProcess, Watchdog
 from kvcore.portable import start_detached
-from kvcore.structs import FrozenStruct
 
-MAX_ERRORS = 50
-MAX_TEXT_CHARACTERS = 2_000
 _MAX_OUTPUT_BYTES = 2_000_000
 _WORKER = ("-P", "-m", "kvcore.classroom.autograde")
-_Text = Annotated[str, Meta(max_length=MAX_TEXT_CHARACTERS)]
-
-
-class GradingJob(FrozenStruct):
-    """A notebook to grade. `lesson` is a number such as "b1", and `time_limit` is in seconds."""
-
-    lesson: str
-    submitted: SubmittedLesson
-    student: str
-    extra_seeds: list[int]
-    time_limit: int
-
-
-class GradingReport(Struct):
-    """The result of a job so far.
-
-    Attributes:
-        scores: The best score of each exercise, from 0 to 1.
-        verdicts: The check's text for each of these scores.
-        errors: The exception of each edited cell that failed, by the cell's index.
-        problems: Reasons to review the result, such as "timeout".
-        is_final: Whether the job has ended by itself.
-    """
-
-    scores: dict[str, Annotated[float, Meta(ge=0, le=1)]] = {}
-    verdicts: dict[str, _Text] = {}
-    errors: Annotated[dict[int, _Text], Meta(max_length=MAX_ERRORS)] = {}
-    problems: Annotated[set[_Text], Meta(max_length=MAX_ERRORS)] = set()
-    is_final: bool = False
 
 
 def run_in_process(job: GradingJob) -> GradingReport:

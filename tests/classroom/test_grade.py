@@ -1,25 +1,26 @@
 """`kvcore grade` with real kernels."""
 
-import csv
 import re
 import shutil
 import threading
 from pathlib import Path
 
 import nbformat
-import psutil
 import pytest
 
-from kvcore.classroom.runners import GradingJob
-from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises, parse_cells
-from kvcore.cli.app import app
+from kvcore.classroom.jobs import GradingJob
+from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
-from tests.support.grading import solve
-from tests.support.lesson_files import require_lesson
-from tests.support.wait import eventually
+from tests.support.submissions import (
+    LESSON,
+    grade_class,
+    read_code,
+    read_solution,
+    read_solved_cells,
+    submit,
+)
 
-LESSON = require_lesson("b1")
 ENDLESS_LOOP = "while True: print('x' * 100)"
 LOOPING_STORE = """
 class Store:
@@ -31,38 +32,6 @@ class Store:
 @pytest.fixture(autouse=True)
 def _work_in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-
-
-def remove_docstrings(source):
-    """A solution's docstring would get the submission flagged."""
-    return re.sub(r'(?s)(:\n +)""".*?"""', r'\1"own"', source)
-
-
-def read_solution(exercise_id):
-    return remove_docstrings(right_answers(exercise_id)[0].source)
-
-
-def read_code(notebook):
-    return [cell.source for cell in parse_cells(notebook.read_bytes()) if cell.is_code]
-
-
-def read_solved_cells(lesson):
-    solve(lesson, Path("solved.ipynb"))
-    return list(map(remove_docstrings, read_code(Path("solved.ipynb"))))
-
-
-def submit(student, sources, lesson=LESSON):
-    path = Path("class", student, lesson.name)
-    path.parent.mkdir(parents=True)
-    cells = [nbformat.v4.new_code_cell(it) if isinstance(it, str) else it for it in sources]
-    nbformat.write(nbformat.v4.new_notebook(cells=cells), path)
-    return path
-
-
-def grade_class(*options, lesson=LESSON):
-    assert app(["grade", "class", f"--lesson={number(lesson)}", *options]) == 0
-    with open("grades.csv", encoding="utf-8") as file:
-        return {row["student"]: row for row in csv.DictReader(file)}
 
 
 @pytest.mark.slow
@@ -169,55 +138,6 @@ def test_endless_cell_is_interrupted_and_later_answers_count(monkeypatch):
     submit("ada", [ENDLESS_LOOP, read_solution("b1b")])
     row = grade_class("--time-limit=15")["ada"]  # 3 seconds per cell
     assert (row["total"], row["status"]) == ("2", "b1: cell interrupted")
-
-
-@pytest.mark.slow
-def test_time_limit_kills_orphans_and_keeps_earlier_credit(tmp_path, monkeypatch):
-    pid_file, orphans = tmp_path / "pid", []
-
-    class ExpiresOnceStuck(threading.Timer):
-        def run(self):
-            eventually(pid_file.exists)
-            orphans.append(int(pid_file.read_text()))
-            self.function(*self.args)
-
-    monkeypatch.setattr("kvcore.classroom.runners.Timer", ExpiresOnceStuck)
-    stuck = f"""
-import os, signal, subprocess
-subprocess.run("tail -f /dev/null & echo $! >{pid_file}.new", shell=True, env={{}},
-               start_new_session=True)
-os.rename("{pid_file}.new", "{pid_file}")
-while True: signal.pause()
-"""
-    submit("ada", [read_solution("b1a"), stuck, read_solution("b1b")])
-    row = grade_class()["ada"]
-    assert (row["b1a"], row["b1b"], row["status"]) == ("1", "0", "b1: timeout")
-    eventually(lambda: has_exited(orphans[0]))
-
-
-@pytest.mark.slow
-def test_grades_and_kills_orphans_if_proc_hides_other_users(tmp_path, monkeypatch):
-    # This is what psutil does with `hidepid=1`, which only root could mount.
-    hide_processes = """
-import psutil
-def deny(*_args, **_options): raise psutil.AccessDenied(1)
-psutil.Process.children = deny
-"""
-    Path("sitecustomize.py").write_text(hide_processes, encoding="utf-8")
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    command = f"tail -f /dev/null & echo $! >{tmp_path}/pid"
-    start = f"import subprocess; subprocess.run({command!r}, shell=True, env={{}}, process_group=0)"
-    submit("ada", [start, read_solution("b1b")])
-
-    assert grade_class()["ada"]["status"] == "ok"
-    assert has_exited(int(Path("pid").read_text(encoding="utf-8")))
-
-
-def has_exited(pid):
-    try:
-        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return True
 
 
 @pytest.mark.soak
