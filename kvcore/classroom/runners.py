@@ -1,40 +1,129 @@
-"""Grade one notebook in a process or a container of its own, and kill it at the time limit."""
+"""Grade each notebook in a confined process or a container, and kill it at the time limit."""
 
+import io
 import os
+import re
 import secrets
+import shutil
+import site
 import subprocess
 import sys
+import tarfile
 import tempfile
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import cache, partial
 from pathlib import Path
 from threading import Event, Timer
 from typing import Any
 
 import msgspec
 
-from kvcore.classroom.jobs import GradingJob, GradingReport
+from kvcore.classroom.confinement import list_readable_paths, read_landlock_version
+from kvcore.classroom.fingerprint import KVCORE, KVCOURSE, hash_checks
+from kvcore.classroom.jobs import MAX_TEXT_CHARACTERS, GradingJob, GradingReport
 from kvcore.cluster.docker import engine
 from kvcore.cluster.local.watchdog import CleanupProcess, Watchdog
+from kvcore.cluster.programs import environment
+from kvcore.lessons import COURSE
 from kvcore.portable import start_detached
 
 _MAX_OUTPUT_BYTES = 2_000_000
-_WORKER = ("-P", "-m", "kvcore.classroom.autograde")
+_IMAGE_CHECK_SECONDS = 120
+_WORKER = ("-P", "-m", "kvcore.classroom.worker")
+_PRINT_HASH = "from kvcore.classroom.fingerprint import hash_checks; print(hash_checks())"
+_FILL_CACHES = """
+import compileall, sys, ipykernel.debugger, ipykernel.kernelapp, matplotlib.pyplot, pandas
+for package in sys.argv[1:]: compileall.compile_dir(package, quiet=2)
+print(matplotlib.get_cachedir())
+"""
+_BUILD_COMMAND = "docker build -f docker/lab.Dockerfile --build-arg EXTRAS=course,grading -t {} ."
+_INHERITED_VARIABLES = re.compile(
+    r"KVCOURSE_TIMEOUT_FACTOR|KVCORE_OWNER_\w+|PATH|LANG|LC_[A-Z]+|TZ|USER|LOGNAME"
+    r"|PYTHON(PATH|HOME|NOUSERSITE|UTF8)|(DY)?LD_LIBRARY_PATH"
+    r"|SYSTEM(ROOT|DRIVE)|WINDIR|COMSPEC|PATHEXT|PROCESSOR_\w+|USERNAME"  # Windows
+)
+_NO_DOWNLOADS = {"PIP_NO_INDEX": "1"}  # `%pip install` fails at once
 
 
-def run_in_process(job: GradingJob) -> GradingReport:
-    """Run a job with the caller's permissions, then kill every process that it started."""
-    with ExitStack() as stack:
-        job_file = _write_job(job, stack)
-        output = stack.enter_context(tempfile.TemporaryFile())
-        watchdog = Watchdog(job_file.parent)
+class RunnerError(Exception):
+    """Jobs cannot be run, or not safely. The message tells the instructor what to do."""
+
+
+@contextmanager
+def open_runner(
+    image: str | None, *, trust_students: bool, private: Sequence[Path] = ()
+) -> Iterator[Callable[[GradingJob], GradingReport]]:
+    """Yield a thread-safe function that runs a job, in a container of `image` if there is one.
+
+    Args:
+        trust_students: Run without an image even as root or without Landlock. Jobs are still
+            confined where that is possible.
+        private: The submissions and results, which no job may read. They need not exist yet.
+
+    Raises:
+        RunnerError: On entry, if jobs could reach the instructor's files, or Docker or the image is
+            unusable. The function raises it if Docker fails.
+    """
+    if image:
+        _require_outside(private, [KVCORE, KVCOURSE, COURSE])  # `docker build` copies these
+        try:
+            client = engine.connect("--image needs it.")
+        except engine.NoEngineError as error:
+            raise RunnerError(str(error)) from None
+        with closing(client):
+            yield partial(_run_in_container, client, _check_image(client, image))
+        return
+    version = read_landlock_version()
+    is_root = sys.platform == "linux" and os.geteuid() == 0
+    if not trust_students and (is_root or not version):
+        reason = "would run as root" if is_root else "can't be confined without Linux's Landlock"
+        raise RunnerError(
+            f"The students' code {reason}, so it could harm your files. Pass --image NAME to run "
+            "it in containers (see docs/grading.md), or --trust-students if you trust all of it."
+        )
+    if version:  # the temporary folder holds the classmates' jobs
+        _require_outside([*private, Path(tempfile.gettempdir())], list_readable_paths())
+    yield partial(_run_in_process, version, _fill_caches())
+
+
+def _require_outside(private: Sequence[Path], readable: Sequence[Path]) -> None:
+    for path in private:
+        for folder in filter(path.resolve().is_relative_to, readable):
+            raise RunnerError(
+                f"The students' code could read {path}. Choose a place outside {folder}."
+            )
+
+
+@cache
+def _fill_caches() -> list[Path]:
+    """Cache bytecode, which a confined job can't, and return matplotlib's font lists."""
+    command = [sys.executable, "-P", "-c", _FILL_CACHES, str(KVCORE), str(KVCOURSE)]
+    result = subprocess.run(command, env=environment(), capture_output=True, check=False)  # noqa: S603
+    return list(Path(os.fsdecode(result.stdout.strip())).glob("fontlist-*.json"))
+
+
+def _run_in_process(
+    landlock_version: int, font_lists: list[Path], job: GradingJob
+) -> GradingReport:
+    """Run a job in a folder of its own, then kill every process that it started."""
+    with (
+        tempfile.TemporaryDirectory(prefix="kvcore-", ignore_cleanup_errors=True) as name,
+        tempfile.TemporaryFile() as output,
+    ):
+        folder = Path(name)
+        (folder / ".job.json").write_bytes(msgspec.json.encode(job))
+        (folder / ".matplotlib").mkdir()
+        for file in font_lists:
+            shutil.copy(file, folder / ".matplotlib")
+        watchdog = Watchdog(folder)
         process = start_detached(
-            [sys.executable, *_WORKER, str(job_file)],
+            [sys.executable, *_WORKER, ".job.json", str(landlock_version)],
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
-            cwd=job_file.parent,
-            env=watchdog.environment,
+            cwd=folder,
+            env=_build_environment(watchdog.environment, folder),
         )
 
         def kill() -> None:
@@ -47,26 +136,78 @@ def run_in_process(job: GradingJob) -> GradingReport:
         return _parse_output(output.read(_MAX_OUTPUT_BYTES), is_late=is_late)
 
 
-def run_in_container(client: Any, image: str, job: GradingJob) -> GradingReport:
-    """Run a job in a new container that has no network and sees none of the caller's files.
+def _build_environment(inherited: dict[str, str], folder: Path) -> dict[str, str]:
+    return {
+        **{name: inherited[name] for name in filter(_INHERITED_VARIABLES.fullmatch, inherited)},
+        **dict.fromkeys(("HOME", "USERPROFILE", "TMPDIR", "TEMP", "TMP"), str(folder)),
+        **_NO_DOWNLOADS,
+        "MPLCONFIGDIR": str(folder / ".matplotlib"),
+        "PYTHONUSERBASE": site.getuserbase(),  # the packages of `pip install --user`
+    }
 
-    Raises:
-        OSError: The engine has failed, or doesn't have the image.
-    """
-    from docker.errors import APIError
 
+@contextmanager
+def _translate_docker_errors() -> Iterator[None]:
+    from docker.errors import DockerException
+
+    try:
+        yield
+    except (DockerException, OSError) as error:
+        raise RunnerError(f"Docker failed: {error}") from error
+
+
+@_translate_docker_errors()
+def _check_image(client: Any, name: str) -> str:
+    """Return the ID of an image that has the grader's checks. A rebuild can't change that image."""
+    from docker.errors import ImageNotFound
+
+    command = _BUILD_COMMAND.format(name)
+    try:
+        image: str = client.images.get(name).id
+    except ImageNotFound:
+        raise RunnerError(f"There is no image {name}. Build it in a checkout: {command}") from None
+    with _create_container(client, image, ["-P", "-c", _PRINT_HASH]) as container:
+        _run_container(container, _IMAGE_CHECK_SECONDS)
+        if hash_checks().encode() not in container.logs().split():
+            raise RunnerError(
+                f"The image {name} has other checks than this grader: it is from another release, "
+                f"or the course has changed. Rebuild it in the grader's checkout: {command}"
+            )
+    return image
+
+
+@_translate_docker_errors()
+def _run_in_container(client: Any, image: str, job: GradingJob) -> GradingReport:
+    content, entry, archive = msgspec.json.encode(job), tarfile.TarInfo("job.json"), io.BytesIO()
+    entry.size = len(content)
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        tar.addfile(entry, io.BytesIO(content))
+    with _create_container(client, image, [*_WORKER, "/job/job.json", "0"]) as container:
+        container.put_archive("/job", archive.getvalue())
+        is_late = _run_container(container, job.time_limit)
+        report = _parse_output(container.logs()[-_MAX_OUTPUT_BYTES:], is_late=is_late)
+        container.reload()
+        if container.attrs["State"]["OOMKilled"]:
+            report.problems.add("out of memory")
+        return report
+
+
+@contextmanager
+def _create_container(client: Any, image: str, python_arguments: list[str]) -> Iterator[Any]:
+    """Yield a container that has no network and sees none of the caller's files."""
     name = f"kvcore-grade-{secrets.token_hex(4)}"
+    timeout_factor = os.environ.get("KVCOURSE_TIMEOUT_FACTOR", "1")
     with ExitStack() as stack:
-        job_file = _write_job(job, stack)
-        job_file.chmod(0o644)  # for the container's user; the folder stays private
         # This removes the container, even if the grader is killed.
         stack.callback(CleanupProcess(engine.__name__, name).end)
-        container = client.containers.create(
+        yield client.containers.create(
             image,
-            ["python", *_WORKER, "/job.json"],
+            ["python", *python_arguments],
             labels=engine.build_labels(name),
-            environment={"KVCOURSE_TIMEOUT_FACTOR": os.environ.get("KVCOURSE_TIMEOUT_FACTOR", "1")},
-            volumes={str(job_file): {"bind": "/job.json", "mode": "ro,z"}},
+            environment={"KVCOURSE_TIMEOUT_FACTOR": timeout_factor, **_NO_DOWNLOADS},
+            # Some engines can't see our files, and a read-only container takes files only in a
+            # volume. Root owns this one, so the job can't fill it.
+            mounts=[{"Type": "volume", "Target": "/job"}],
             tmpfs=dict.fromkeys(("/tmp", "/home/kvcore"), "exec,uid=10001,size=512m"),  # noqa: S108
             log_config={"type": "json-file", "config": {"max-size": str(5 * _MAX_OUTPUT_BYTES)}},
             healthcheck={"test": ["NONE"]},
@@ -79,21 +220,18 @@ def run_in_container(client: Any, image: str, job: GradingJob) -> GradingReport:
             memswap_limit="2g",
             pids_limit=512,
         )
-        container.start()
-
-        def kill() -> None:
-            with suppress(APIError):  # it has exited
-                container.kill()
-
-        is_late = _wait_and_kill(container.wait, kill, job.time_limit)
-        return _parse_output(container.logs()[-_MAX_OUTPUT_BYTES:], is_late=is_late)
 
 
-def _write_job(job: GradingJob, stack: ExitStack) -> Path:
-    folder = tempfile.TemporaryDirectory(prefix="kvcore-", ignore_cleanup_errors=True)
-    file = Path(stack.enter_context(folder), ".job.json")
-    file.write_bytes(msgspec.json.encode(job))
-    return file
+def _run_container(container: Any, seconds: int) -> bool:
+    """Return whether the time ran out."""
+    from docker.errors import APIError
+
+    def kill() -> None:
+        with suppress(APIError):  # it has exited
+            container.kill()
+
+    container.start()
+    return _wait_and_kill(container.wait, kill, seconds)
 
 
 def _wait_and_kill(wait: Callable[[], object], kill: Callable[[], None], seconds: int) -> bool:
@@ -123,8 +261,10 @@ def _parse_output(output: bytes, *, is_late: bool) -> GradingReport:
             report, last_error = msgspec.json.decode(line, type=GradingReport), b""
         except (msgspec.DecodeError, UnicodeError, RecursionError):
             last_error = line
+    report.has_failed = not report.scores if is_late else not report.is_final
     if is_late:
         report.problems.add("timeout")
     elif not report.is_final:
-        report.problems.add(f"kernel error ({last_error.decode(errors='replace') or 'killed'})")
+        problem = f"kernel error ({last_error.decode(errors='replace') or 'killed'})"
+        report.problems.add(problem[:MAX_TEXT_CHARACTERS])
     return report

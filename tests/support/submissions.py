@@ -43,6 +43,6 @@ def submit(student, sources, lesson=LESSON):
 
 
 def grade_class(*options, lesson=LESSON):
-    assert app(["grade", "class", f"--lesson={number(lesson)}", *options]) == 0
+    assert app(["grade", "class", f"--lesson={number(lesson)}", "--trust-students", *options]) == 0
     with open("grades.csv", encoding="utf-8") as file:
         return {row["student"]: row for row in csv.DictReader(file)}

@@ -1,0 +1,48 @@
+"""The process of one grading job: `python -m kvcore.classroom.worker JOB_FILE LANDLOCK_VERSION`.
+
+It works in the current folder, and is confined to that folder unless the version is 0.
+"""
+
+import os
+import sys
+from pathlib import Path
+
+import msgspec
+
+import kvcore
+from kvcore.classroom.autograde import NotebookGrading
+from kvcore.classroom.confinement import confine
+from kvcore.classroom.jobs import GradingJob
+from kvcore.portable import adopt_orphans
+
+# Python finds a package by listing its parent folder. For an editable install that is the checkout,
+# and the right to list it would extend to the names of any submissions in it.
+_IMPORT_KVCORE = f"""
+import importlib.util, sys
+spec = importlib.util.spec_from_file_location("kvcore", {kvcore.__file__!a})
+sys.modules["kvcore"] = importlib.util.module_from_spec(spec)
+spec.loader.exec_module(sys.modules["kvcore"])
+"""
+# By default, `!command` needs a new terminal.
+_AVOID_TERMINALS = "get_ipython().system = get_ipython().system_raw"
+
+
+def _prepare_for_confinement(folder: Path) -> None:
+    (folder / "kvcore").mkdir(parents=True)
+    (folder / "kvcore/__init__.py").write_text(_IMPORT_KVCORE, "ascii")
+    (folder / "startup.py").write_text(_AVOID_TERMINALS, "ascii")
+    os.environ["PYTHONPATH"] = os.pathsep.join([str(folder), os.environ["PYTHONPATH"]])
+    os.environ["PYTHONSTARTUP"] = str(folder / "startup.py")
+
+
+def _run_job(job_file: Path, landlock_version: int) -> None:
+    job, folder = msgspec.json.decode(job_file.read_bytes(), type=GradingJob), Path.cwd()
+    adopt_orphans()
+    if landlock_version:
+        _prepare_for_confinement(folder / ".python")
+        confine(folder, landlock_version)
+    NotebookGrading(job).run(folder)
+
+
+if __name__ == "__main__":
+    _run_job(Path(sys.argv[1]), int(sys.argv[2]))
