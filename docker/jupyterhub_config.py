@@ -1,6 +1,7 @@
 """JupyterHub on one Linux machine, with a container per student. See docs/hosting.md.
 
 Load this file from your own configuration, which says who may log in: this one admits nobody.
+Yours must also turn on subdomains and the cookie prefix, or `kvcore lab --hub` refuses to serve.
 The hub runs as root, and keeps the students' files in `homes/` below its working directory.
 """
 
@@ -47,7 +48,7 @@ c.Authenticator.username_pattern = r"\w[\w.@+-]*\Z"  # it names a folder
 c.Spawner.cmd = ["kvcore", "lab", "--hub"]
 c.Spawner.pre_spawn_hook = create_home
 c.Spawner.mem_limit = "2G"
-c.Spawner.http_timeout = 180  # seconds; a whole class starts at once
+c.Spawner.start_timeout = c.Spawner.http_timeout = 180  # seconds; a whole class starts at once
 
 c.DockerSpawner.image = "kvcore-hub:local"
 c.DockerSpawner.pull_policy = "never"

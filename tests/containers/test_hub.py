@@ -139,6 +139,6 @@ def test_two_students_work_restart_and_are_graded(browser, tmp_path, monkeypatch
         subprocess.run(re.search(r".*cp -RP.*", GUIDE)[0], shell=True, check=True)
     _, submissions = tmp_path.glob("submissions-*")
     assert submissions.stat().st_mode & 0o077 == 0
-    assert app(["grade", submissions.name, "--lesson=00", "--jobs=2"]) == 0
+    assert app(["grade", submissions.name, "--lesson=00", "--jobs=2", "--trust-students"]) == 0
     rows = (tmp_path / "grades.csv").read_text("utf-8").splitlines()
     assert rows[1:] == ["ada,1,1,1,ok", "grace,1,1,1,ok"]

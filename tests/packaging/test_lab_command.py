@@ -4,6 +4,8 @@ import errno
 import json
 import os
 import sys
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,6 +15,7 @@ from traitlets.config import PyFileConfigLoader
 from kvcore.cli.app import app
 from kvcore.lessons import COURSE
 from tests.support.kernel import Kernel
+from tests.support.wait import HANG_S
 
 FIRST_LESSON = "00_start_here.ipynb"
 SHADOWED_MODULES = (
@@ -107,10 +110,46 @@ def test_bad_arguments_are_rejected(launch, tmp_path, capsys, arguments, advice)
     assert (launch.command, list(tmp_path.iterdir())) == (None, [])
 
 
-def test_hub_server_opens_the_pulled_handout_as_the_student(launch, tmp_path, monkeypatch):
-    variables = {"JUPYTERHUB_SERVICE_URL": "http://127.0.0.1:1", "JUPYTERHUB_USER": "ada"}
+@pytest.fixture
+def _on_hub(launch, monkeypatch):
+    variables = {
+        "JUPYTERHUB_SERVICE_URL": "http://127.0.0.1:0/user/ada/",
+        "JUPYTERHUB_USER": "ada",
+        "JUPYTERHUB_HOST": "https://hub.test",
+        "JUPYTERHUB_PUBLIC_URL": "https://ada.hub.test/user/ada/",
+        "JUPYTERHUB_COOKIE_HOST_PREFIX_ENABLED": "1",
+    }
     monkeypatch.setattr(os, "environ", os.environ | variables)
     monkeypatch.setattr("kvcore.cli.lab.find_spec", lambda name: name)
+
+
+@pytest.mark.usefixtures("_on_hub")
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("COOKIE_HOST_PREFIX_ENABLED", "0"),
+        ("PUBLIC_URL", ""),
+        ("PUBLIC_URL", "https://hub.test/user/ada/"),
+    ],
+)
+def test_unsafe_hub_serves_only_the_reason_unless_tried_alone(launch, monkeypatch, name, value):
+    def serve_one_page(server):
+        with closing(HTTPConnection(*server.server_address, timeout=HANG_S)) as browser:
+            browser.request("GET", "/user/ada/lab")
+            server.handle_request()
+            pages.append(browser.getresponse().read())
+
+    pages = []
+    monkeypatch.setattr("http.server.ThreadingHTTPServer.serve_forever", serve_one_page)
+    monkeypatch.setenv(f"JUPYTERHUB_{name}", value)
+    assert (app(["lab", "--hub"]), launch.command) == (1, None)
+    assert b"subdomain_host" in pages[0]
+    assert app(["lab", "--hub", "--trying-alone"]) == 0
+    assert "jupyterhub.singleuser" in launch.command
+
+
+@pytest.mark.usefixtures("_on_hub")
+def test_hub_server_opens_the_pulled_handout_as_the_student(launch, tmp_path):
     (tmp_path / "kvcore-course/week 1").mkdir(parents=True)
     (tmp_path / "kvcore-course/week 1/.handout").touch()
     assert app(["lab", "--hub", "--debug"]) == 0
