@@ -4,7 +4,6 @@ import io
 import os
 import re
 import secrets
-import shutil
 import site
 import subprocess
 import sys
@@ -96,15 +95,16 @@ def _require_outside(private: Sequence[Path], readable: Sequence[Path]) -> None:
 
 
 @cache
-def _fill_caches() -> list[Path]:
+def _fill_caches() -> dict[str, bytes]:
     """Cache bytecode, which a confined job can't, and return matplotlib's font lists."""
     command = [sys.executable, "-P", "-c", _FILL_CACHES, str(KVCORE), str(KVCOURSE)]
     result = subprocess.run(command, env=environment(), capture_output=True, check=False)  # noqa: S603
-    return list(Path(os.fsdecode(result.stdout.strip())).glob("fontlist-*.json"))
+    files = Path(os.fsdecode(result.stdout.strip())).glob("fontlist-*.json")
+    return {file.name: file.read_bytes() for file in files}
 
 
 def _run_in_process(
-    landlock_version: int, font_lists: list[Path], job: GradingJob
+    landlock_version: int, font_lists: dict[str, bytes], job: GradingJob
 ) -> GradingReport:
     """Run a job in a folder of its own, then kill every process that it started."""
     with (
@@ -114,8 +114,8 @@ def _run_in_process(
         folder = Path(name)
         (folder / ".job.json").write_bytes(msgspec.json.encode(job))
         (folder / ".matplotlib").mkdir()
-        for file in font_lists:
-            shutil.copy(file, folder / ".matplotlib")
+        for file, content in font_lists.items():
+            (folder / ".matplotlib" / file).write_bytes(content)
         watchdog = Watchdog(folder)
         process = start_detached(
             [sys.executable, *_WORKER, ".job.json", str(landlock_version)],

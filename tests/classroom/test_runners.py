@@ -1,64 +1,158 @@
 """What a grading job can reach, and how it ends."""
 
+import os
+import shutil
+import sys
 import threading
 from pathlib import Path
 
 import psutil
 import pytest
 
-from tests.support.submissions import grade_class, read_solution, submit
+from kvcore.classroom import fingerprint, runners
+from kvcore.classroom.confinement import read_landlock_version
+from kvcore.classroom.runners import RunnerError, open_runner
+from kvcore.lessons import COURSE
+from kvcore.server.process import is_alive
+from tests.support.require import ROOT
+from tests.support.submissions import create_job, read_solution
 from tests.support.wait import eventually
 
+LANDLOCK = read_landlock_version()
+START_ORPHAN = """
+import subprocess
+subprocess.run("tail -f /dev/null {} &", shell=True, env={{}}, start_new_session=True)
+"""
 
-@pytest.fixture(autouse=True)
-def _work_in_empty_folder(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+
+def run(*sources):
+    with open_runner(None, trust_students=True) as run_job:
+        return run_job(create_job(*sources))
+
+
+def find_processes(argument):
+    found = psutil.process_iter(["cmdline"])
+    return [process for process in found if str(argument) in (process.info["cmdline"] or ())]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not LANDLOCK, reason="needs Landlock")
+def test_job_reaches_only_its_own_folder(tmp_path, monkeypatch):
+    monkeypatch.setenv("API_TOKEN", "secret")
+    marks = tmp_path / "marks.csv"
+    marks.write_bytes(b"ada,1")
+    terminal, instructors_side = os.openpty()
+    denied = {  # by the version of Landlock that it needs
+        f"open('{marks}')": 1,
+        f"os.remove('{marks}')": 1,
+        f"open('{tmp_path}/new', 'w')": 1,
+        f"os.listdir('{ROOT}')": 1,
+        "os.listdir('..')": 1,
+        "tempfile.TemporaryFile(dir=sys.prefix)": 1,
+        f"open('{os.ttyname(instructors_side)}')": 1,
+        f"os.truncate('{marks}', 0)": 3,
+        f"os.kill({os.getpid()}, 0)": 6,
+    }
+    attempts = [source for source, version in denied.items() if version <= LANDLOCK]
+    allowed = """
+import os, sys, tempfile, matplotlib.pyplot
+!echo works >~/shell.txt
+assert open("shell.txt").read() == "works\\n" and "API_TOKEN" not in os.environ
+"""
+    report = run(allowed, *attempts, read_solution("b1b"))
+    os.close(terminal)
+    os.close(instructors_side)
+    errors = {index: error.partition(":")[0] for index, error in report.errors.items()}
+    assert errors == dict.fromkeys(range(1, len(attempts) + 1), "PermissionError")
+    assert (report.scores["b1b"], report.has_failed) == (1, False)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+@pytest.mark.parametrize(
+    ("user_id", "version", "options", "message"),
+    [
+        (0, 3, {}, "as root.*--image.*--trust-students"),
+        (1000, 0, {}, "Landlock.*--image.*--trust-students"),
+        (1000, 3, {"private": [COURSE / "grades.csv"]}, "could read.*grades.csv"),
+        (0, 3, {"private": [Path(sys.prefix, "class")], "trust_students": True}, "could read"),
+        (0, 0, {"private": [COURSE / "class"], "image": "grader"}, "could read"),
+    ],
+)
+def test_refuses_if_jobs_could_reach_private_files(monkeypatch, user_id, version, options, message):
+    monkeypatch.setattr(os, "geteuid", lambda: user_id)
+    monkeypatch.setattr(runners, "read_landlock_version", lambda: version)
+    runner = open_runner(**{"image": None, "trust_students": False} | options)
+    with pytest.raises(RunnerError, match=message), runner:
+        pass
 
 
 @pytest.mark.slow
 def test_time_limit_kills_orphans_and_keeps_earlier_credit(tmp_path, monkeypatch):
-    pid_file, orphans = tmp_path / "pid", []
+    orphans = []
 
     class ExpiresOnceStuck(threading.Timer):
         def run(self):
-            eventually(pid_file.exists)
-            orphans.append(int(pid_file.read_text()))
+            orphans.extend(eventually(lambda: find_processes(tmp_path), pause=0.1))
             self.function(*self.args)
 
-    monkeypatch.setattr("kvcore.classroom.runners.Timer", ExpiresOnceStuck)
-    stuck = f"""
-import os, signal, subprocess
-subprocess.run("tail -f /dev/null & echo $! >{pid_file}.new", shell=True, env={{}},
-               start_new_session=True)
-os.rename("{pid_file}.new", "{pid_file}")
-while True: signal.pause()
-"""
-    submit("ada", [read_solution("b1a"), stuck, read_solution("b1b")])
-    row = grade_class()["ada"]
-    assert (row["b1a"], row["b1b"], row["status"]) == ("1", "0", "b1: timeout")
-    eventually(lambda: has_exited(orphans[0]))
+    monkeypatch.setattr(runners, "Timer", ExpiresOnceStuck)
+    stuck = START_ORPHAN.format(tmp_path) + "import signal\nwhile True: signal.pause()"
+    report = run(read_solution("b1a"), stuck, read_solution("b1b"))
+    assert report.scores == {"b1a": 1, "b1b": 0}
+    assert (report.problems, report.has_failed) == ({"timeout"}, False)
+    assert not any(map(is_alive, orphans))
 
 
 @pytest.mark.slow
-def test_grades_and_kills_orphans_if_proc_hides_other_users(tmp_path, monkeypatch):
+def test_grades_and_kills_orphans_without_landlock_if_proc_hides_users(tmp_path, monkeypatch):
     # This is what psutil does with `hidepid=1`, which only root could mount.
     hide_processes = """
 import psutil
 def deny(*_args, **_options): raise psutil.AccessDenied(1)
 psutil.Process.children = deny
 """
-    Path("sitecustomize.py").write_text(hide_processes, encoding="utf-8")
+    (tmp_path / "sitecustomize.py").write_text(hide_processes, encoding="utf-8")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    command = f"tail -f /dev/null & echo $! >{tmp_path}/pid"
-    start = f"import subprocess; subprocess.run({command!r}, shell=True, env={{}}, process_group=0)"
-    submit("ada", [start, read_solution("b1b")])
-
-    assert grade_class()["ada"]["status"] == "ok"
-    assert has_exited(int(Path("pid").read_text(encoding="utf-8")))
+    monkeypatch.setattr(runners, "read_landlock_version", lambda: 0)
+    report = run(START_ORPHAN.format(tmp_path), read_solution("b1b"))
+    assert (report.scores["b1b"], report.errors, report.problems) == (1, {}, set())
+    assert find_processes(tmp_path) == []
 
 
-def has_exited(pid):
-    try:
-        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return True
+@pytest.mark.parametrize(
+    ("output", "is_late", "has_failed"),
+    [
+        (b"ImportError: no ipykernel", False, True),
+        (b'{"scores": {"b1a": 1}}', False, True),
+        (b"", True, True),
+        (b'{"problems": ["crashed"], "is_final": true, "has_failed": true}', False, False),
+    ],
+)
+def test_tells_a_breakdown_from_a_result(output, is_late, has_failed):
+    assert runners._parse_output(output, is_late=is_late).has_failed == has_failed
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "is_same"),
+    [
+        ("KVCORE/a.py", b"a\r\n", True),
+        ("KVCORE/.ipynb_checkpoints/a.py", b"", True),
+        ("KVCOURSE/__pycache__/a.pyc", b"", True),
+        ("COURSE/notes.txt", b"", True),
+        ("KVCORE/a.py", b"b\n", False),
+        ("KVCOURSE/answers.json", b"", False),
+        ("COURSE/19_mine.ipynb", b"", False),
+        ("COURSE/load.csv", b"", False),
+    ],
+)
+def test_hash_changes_only_with_the_checks(tmp_path, monkeypatch, name, content, is_same):
+    def write_and_hash(name, content):
+        (tmp_path / name).parent.mkdir(exist_ok=True, parents=True)
+        (tmp_path / name).write_bytes(content)
+        return fingerprint.hash_checks.__wrapped__()
+
+    for root in ("KVCORE", "KVCOURSE", "COURSE"):
+        monkeypatch.setattr(fingerprint, root, tmp_path / root)
+    shutil.copytree(COURSE / "jupyter", tmp_path / "COURSE/jupyter")
+    write_and_hash("COURSE/handout.txt", b"*.csv")
+    assert (write_and_hash("KVCORE/a.py", b"a\n") == write_and_hash(name, content)) == is_same

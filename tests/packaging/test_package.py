@@ -13,6 +13,7 @@ from pathlib import Path
 import nbformat
 import pytest
 
+from kvcore.classroom.fingerprint import hash_checks
 from kvcore.lessons import find_lesson
 from tests.support.environments import VirtualEnvironment
 from tests.support.notebook import differences
@@ -83,6 +84,11 @@ def test_wheel_is_pure_python_and_has_every_file_of_the_course(installed):
     wanted = {re.sub("^course/", "kvcourse/notebooks/", name) for name in in_package}
     with zipfile.ZipFile(wheel) as archive:
         assert wanted <= set(archive.namelist())
+
+
+def test_wheel_has_the_checks_of_its_checkout(installed, tmp_path):
+    code = "from kvcore.classroom.fingerprint import hash_checks; print(hash_checks())"
+    assert run(installed[0] / "python", "-c", code, cwd=tmp_path) == f"{hash_checks()}\n"
 
 
 def test_mypy_accepts_the_first_example_of_the_testing_guide(installed, tmp_path):

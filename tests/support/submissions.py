@@ -6,7 +6,8 @@ from pathlib import Path
 
 import nbformat
 
-from kvcore.classroom.submissions import parse_cells
+from kvcore.classroom.jobs import GradingJob
+from kvcore.classroom.submissions import SubmittedCell, SubmittedLesson, parse_cells
 from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import number
@@ -32,6 +33,11 @@ def read_code(notebook):
 def read_solved_cells(lesson):
     solve(lesson, Path("solved.ipynb"))
     return list(map(remove_docstrings, read_code(Path("solved.ipynb"))))
+
+
+def create_job(*sources):
+    cells = [SubmittedCell(is_code=True, source=source) for source in sources]
+    return GradingJob(number(LESSON), SubmittedLesson(cells, {}, [], []), "ada", [], 600)
 
 
 def submit(student, sources, lesson=LESSON):
