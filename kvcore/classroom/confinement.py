@@ -6,6 +6,7 @@ files' modes and times stay open, as does whatever the kernel is too old to rest
 
 import ctypes
 import os
+import shutil
 import struct
 import sys
 from pathlib import Path
@@ -18,9 +19,10 @@ _PACKAGE_STORES = ("/nix/store", "/gnu/store", "/home/linuxbrew/.linuxbrew")
 # Other programs' memory is in /dev/shm, and the instructor's terminal is in /dev/pts.
 _DEVICES = ("/dev/null", "/dev/zero", "/dev/random", "/dev/urandom")
 
-# From linux/landlock.h, linux/prctl.h and the table of system calls.
+# From linux/landlock.h, prctl.h, capability.h and the table of system calls.
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _GET_VERSION, _PATH_BENEATH, _PR_SET_NO_NEW_PRIVS = 1, 1, 38
+_CAPABILITY_VERSION, _IGNORE_FILE_MODES = 0x20080522, 2
 _EXECUTE, _WRITE_FILE, _READ_FILE, _READ_DIR = 1, 2, 4, 8
 _RIGHTS_BY_VERSION = {
     1: (1 << 13) - 1,  # execute, read, write, create and remove
@@ -43,7 +45,12 @@ def list_readable_paths() -> list[Path]:
     """Return the folders and files that a confined job can read, besides its own folder."""
     # The rest of `sys.path` may hold grades, as the checkout of an editable install does.
     python = [path for path in sys.path if path.endswith(("site-packages", "dist-packages"))]
-    python += [sys.prefix, sys.base_prefix, sys.base_exec_prefix]
+    python += [
+        sys.prefix,
+        sys.base_prefix,
+        sys.base_exec_prefix,
+        shutil.which("kvcore") or sys.prefix,
+    ]
     course = [KVCORE, KVCOURSE, COURSE, *list_added_files(COURSE)]  # these files may be links
     paths = [*map(Path, [*_SYSTEM, *_PACKAGE_STORES, *python]), *course]
     return [path.resolve() for path in paths if os.access(path, os.F_OK)]
@@ -60,9 +67,19 @@ def confine(folder: Path, version: int) -> None:
     for device in _DEVICES:
         _allow(ruleset, Path(device), _READ_FILE | _WRITE_FILE)
     _allow(ruleset, folder, rights)
-    ctypes.CDLL(None).prctl(_PR_SET_NO_NEW_PRIVS, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+    _drop_privileges()
     _call(_RESTRICT_SELF, ruleset, 0)
     os.close(ruleset)
+
+
+def _drop_privileges() -> None:
+    """Despite Landlock, root could read the grader's variables in /proc, or create devices."""
+    libc = ctypes.CDLL(None)
+    header, held = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION), (ctypes.c_uint32 * 6)()
+    libc.capget(header, held)
+    kept = held[0] & _IGNORE_FILE_MODES  # with sudo, Python may be in a private home folder
+    libc.capset(header, (ctypes.c_uint32 * 6)(kept, kept))
+    libc.prctl(_PR_SET_NO_NEW_PRIVS, *map(ctypes.c_ulong, (1, 0, 0, 0)))
 
 
 def _allow(ruleset: int, path: Path, rights: int) -> None:

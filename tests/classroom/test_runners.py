@@ -50,6 +50,7 @@ def test_job_reaches_only_its_own_folder(tmp_path, monkeypatch):
         "os.listdir('..')": 1,
         "tempfile.TemporaryFile(dir=sys.prefix)": 1,
         f"open('{os.ttyname(instructors_side)}')": 1,
+        f"open('/proc/{os.getpid()}/environ')": 1,
         f"os.truncate('{marks}', 0)": 3,
         f"os.kill({os.getpid()}, 0)": 6,
     }
