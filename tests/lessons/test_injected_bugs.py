@@ -7,6 +7,7 @@ import pytest
 from kvcore.lab import progress_file
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import grade
+from kvcourse.exercises.lesson13_testing import builds
 from kvcourse.exercises.lesson13_testing.builds import CHANGES, assign_changes, find_build
 from kvcourse.exercises.lesson13_testing.experiments import show_changes
 from kvcourse.exercises.lesson13_testing.fault_runs import run_with_faults
@@ -63,6 +64,16 @@ def test_solution_follows_the_student_id(exercise_id, monkeypatch):
     assert grade(exercise_id, answers, timeout_factor=20)
     monkeypatch.setenv("KVCOURSE_STUDENT", "grace")
     assert grade(exercise_id, answers, timeout_factor=20).status == "NOT YET"
+
+
+def test_answer_must_state_the_student_id_except_in_older_notebooks(monkeypatch):
+    monkeypatch.setenv("KVCOURSE_STUDENT", "ada")
+    monkeypatch.setattr(builds, "_is_id_required", False)
+    (answer,) = load_solution("13c")
+    assert grade("13c", (answer,))
+    builds.require_student_id()
+    assert 'required  "student": "ada"' in grade("13c", (answer,)).text
+    assert grade("13c", (answer | {"student": "Ada"},))
 
 
 def test_few_students_share_their_correct_builds(monkeypatch):

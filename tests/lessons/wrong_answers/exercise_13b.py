@@ -29,3 +29,6 @@ report_beyond_guarantees = WrongAnswer(
     report_with_minimal_faults | {find_build("longer window"): (0, THREE_LOST_DISKS)},
     hint="faults_beyond_guarantees",
 )
+report_for_other_builds = WrongAnswer(
+    report_with_minimal_faults | {"student": "ada"}, hint="other_student_id"
+)

@@ -1,7 +1,8 @@
 """The five builds of exercises 13b and 13c. Spoilers: finish the exercises first.
 
 Each build changes one line of kvcore. If `KVCOURSE_STUDENT` is set, that ID determines which build
-gets which change.
+gets which change. An answer states the ID under the key "student", so that a grader can tell which
+builds it describes.
 """
 
 import difflib
@@ -9,12 +10,13 @@ import hashlib
 import inspect
 import os
 import textwrap
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from kvcore.jetstream.stream.dedup import RecentIds
 from kvcore.jetstream.stream.publish import check_compare_and_set
 from kvcore.jetstream.stream.stream import Stream
+from kvcore.lab.authoring import Rejected, short_repr
 from kvcore.node.consensus.log_store import StoredLog
 from kvcore.structs import FrozenStruct
 from kvcore.verify.injected_bugs import Patch
@@ -83,12 +85,38 @@ CHANGES = {
     ),
 }
 BUILD_NAMES = tuple("ABCDE")
+STUDENT_ID_HINT = "Your student ID decides which build has which change. Write it out in your answer, so that a grader tests the same builds."
+_is_id_required = False  # The answers in notebooks before 0.7.0 have no place for it.
+
+
+def require_student_id() -> None:
+    """Make the checks of 13b and 13c insist that an answer states the ID that is in use."""
+    global _is_id_required  # noqa: PLW0603
+    _is_id_required = True
+
+
+def check_student_id(answer: Mapping[str, object]) -> None:
+    """Raise `Rejected` unless an answer states the ID that selects this kernel's builds."""
+    student = _read_student_id()
+    stated = answer.get("student", "" if _is_id_required else student)
+    if isinstance(stated, str) and stated.strip().casefold() == student:
+        return
+    required = f'"student": "{student}"'
+    if stated and isinstance(stated, str):
+        required += f". If you tested the builds of {stated}, run %env KVCOURSE_STUDENT={stated}"
+    builds = f'of the student ID "{student}"' if student else "for no student ID"
+    observed = f"student: {short_repr(stated)}, but this kernel runs the builds {builds}"
+    raise Rejected(observed, required, hint="other_student_id")
+
+
+def _read_student_id() -> str:
+    return os.environ.get("KVCOURSE_STUDENT", "").strip().casefold()
 
 
 def assign_changes() -> dict[str, str]:
     """Map each build to its key in `CHANGES`. The student ID ignores case and outer whitespace."""
     changes = list(CHANGES)
-    if student := os.environ.get("KVCOURSE_STUDENT", "").strip().casefold():
+    if student := _read_student_id():
         # Unlike random.shuffle, a hash is guaranteed to agree across Python versions.
         changes.sort(key=lambda change: hashlib.sha256(f"{student}/{change}".encode()).digest())
     return dict(zip(BUILD_NAMES, changes, strict=True))

@@ -1,11 +1,16 @@
 """Exercise 13c: name the guarantee that each build violates, and what passing runs prove."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
 from kvcore.lab.authoring import Question, Verdict, grade_quiz, questionnaire, solution
-from kvcourse.exercises.lesson13_testing.builds import assign_changes, find_build
+from kvcourse.exercises.lesson13_testing.builds import (
+    STUDENT_ID_HINT,
+    assign_changes,
+    check_student_id,
+    find_build,
+)
 
 CONDITION = "compare-and-set checks the revision"
 ONCE = "a retried put is stored once"
@@ -55,6 +60,8 @@ def _build_questions() -> dict[str, Question]:
 
 
 def _grade(violated: object, _seeds: Iterable[int]) -> Verdict:
+    if isinstance(violated, Mapping):
+        check_student_id(violated)
     return grade_quiz(violated, _build_questions(), "violated", _TAKEAWAY)
 
 
@@ -69,6 +76,7 @@ _QUIZ = questionnaire(
     ),
     questions=_build_questions(),
     wrong={
+        "other_student_id": STUDENT_ID_HINT,
         "overlooks_ignored_condition": "Shrink the run: it fails without any fault. Which kind of call succeeded although another client had written in between?",
         "overlooks_duplicate_write": "Nothing is missing from this log. How many times does the reported value appear in it?",
         "overlooks_lost_write": "The reads are wrong because a write is missing. Had that write been acked?",
