@@ -135,6 +135,19 @@ def test_update_names_once_the_notebooks_that_git_may_not_merge(course, handout)
         ({"00_answers.ipynb": make_notebook("")}, "same number"),
         ({ADDED: "<<<<<<< HEAD\n" + make_notebook("")}, "not a valid notebook"),
         ({ADDED: make_notebook("answer = 42  # was ...", "exercise")}, "cell 1 is tagged"),
+        *[
+            ({ADDED: make_notebook(source, "exercise")}, "cell 1 has answers in `quiz`")
+            for source in (
+                "quiz = {'a': 'kept', 'b': ...}",
+                "quiz: tuple = (1000, ...)",
+                "quiz = dict(a=None, b=...)",
+                "quiz = [('a', 1), ('b', ...)]",
+                "quiz = {'a': ..., 'b': ...}\nquiz['a'] = 1\ncheck('19a', quiz)",
+                "quiz = {'a': ..., 'b': ...}\nquiz.update(a=1)\ncheck('19a', quiz)",
+                "def f(): ...\nquiz = {'a': 1}\ncheck('19a', f, quiz)",
+            )
+        ],
+        ({ADDED: make_notebook("quiz = [1, ...]\ncheck('19a', quiz)")}, "answers in `quiz`"),
         ({"homework.ipynb": make_notebook(SOLUTION)}, "solution of 00a"),
         ({ADDED: nbformat.writes(new_notebook(cells=[new_markdown_cell(KEY)]))}, "solution of 00a"),
         ({"images/key.md": KEY}, "solution of 00a"),
@@ -149,6 +162,18 @@ def test_refuses_before_it_writes_anything(course, handout, files, message):
     with pytest.raises(HandoutError, match=message):
         build_handout(handout, [], course)
     assert read(handout) == before
+
+
+def test_accepts_reworded_stubs(course, handout):
+    stubs = """
+SIZES = {"small": 1, "large": 2}
+named = {"Is an acked put kept?": ...} | dict.fromkeys("ab", ...)  # "yes" or "no"
+pairs: list[tuple[str, ...]] = [("a", ...), ("b", ...)]
+slots = [...] * 3
+check("19a", named, pairs, slots)
+"""
+    write(course, {ADDED: make_notebook(stubs, "exercise")})
+    assert f"{ADDED}: updated" in build_handout(handout, [], course)
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="links need a privilege")
