@@ -1,1 +1,1 @@
-"""Build the handout for a class, and grade its submissions with nbgrader."""
+"""Build the handout for a class, and grade its submissions."""

@@ -1,126 +1,188 @@
-"""Score answers inside a submission's kernel. nbgrader's test cells call `score`.
+"""Score answers inside a submission's kernel, at each `check` and whenever the grader asks.
 
 This withholds credit for shortcuts such as `Store = use("b1b", Store)`. It shares a process with
 the student's code, so it is no defense against deliberate tampering.
 """
 
 import ast
+import itertools
 import linecache
 import operator
-import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from pathlib import Path
 
 import msgspec
 
 import kvcore.lab
+from kvcore.classroom.jobs import MAX_TEXT_CHARACTERS
+from kvcore.classroom.student_ids import PER_STUDENT_EXERCISES, grade_with_ids
+from kvcore.cluster.notebook.shell import running_ipython
 from kvcore.lab.checks.answers import right_answers
-from kvcore.lab.checks.exercise import Exercise, get, grade
+from kvcore.lab.checks.exercise import Exercise, get, grade_own_work
 from kvcore.lab.checks.exercise_modules import import_exercise
-from kvcore.lab.checks.feedback import VerdictStatus
+from kvcore.lab.checks.feedback import CheckResult, VerdictStatus
+from kvcore.lab.checks.inheritance import is_course_code
+from kvcore.lab.checks.output_limit import limit_output
 
-USES_SOLUTIONS = "uses solutions"
+_Answers = tuple[object, ...]
+_MAX_INPUTS = 100  # so that a loop that asks until it gets an answer ends
 
 
 class ScoreNotes(msgspec.Struct):
     """The best answer to an exercise so far, and the reasons to review any of its answers."""
 
+    exercise_id: str
     score: float = 0.0
     is_attempted: bool = False
     verdict: str = ""
-    problems: set[str] = set()
-
-
-class InconclusiveCheckError(Exception):
-    """A check returned UNKNOWN, so the instructor should look at the answer."""
+    build_id: str | None = None
+    uses_solutions: bool = False
+    is_inconclusive: bool = False
+    is_checking: bool = False
 
 
 class AnswerScorer:
-    """Scores a notebook's answers, and replaces its `check` and `use`."""
+    """Scores a notebook's answers, and replaces its `check` and `use`.
 
-    def __init__(self, exercise_ids: list[str], extra_seeds: list[int], student: str) -> None:
-        self.notes = {key: ScoreNotes() for key in exercise_ids}
+    Args:
+        exercise_ids: The lesson's exercises.
+        extra_seeds: The seeds to run after each check's own.
+        student_ids: The IDs that the student may have worked with, the likeliest first.
+        publish: Receives an exercise's notes whenever they change.
+    """
+
+    def __init__(
+        self,
+        exercise_ids: list[str],
+        extra_seeds: list[int],
+        student_ids: list[str],
+        publish: Callable[[ScoreNotes], object],
+    ) -> None:
         self._extra_seeds = extra_seeds
-        self._student = student
-        self._pending: dict[str, list[tuple[object, ...]]] = {key: [] for key in exercise_ids}
-        self._passing: dict[str, tuple[object, ...]] = {}
+        self._student_ids = student_ids
+        self._publish = publish
+        self._notes: dict[str, ScoreNotes] = {}
+        self._pending: dict[str, list[_Answers]] = {key: [] for key in exercise_ids}
+        self._latest: dict[str, tuple[_Answers, CheckResult]] = {}
+        self._credited: dict[str, _Answers] = {}
         self._called_references: set[str] = set()
 
-    def check(self, exercise_id: str, *answers: object, **_options: object) -> bool:
-        """Queue answers for scoring, in case the notebook has renamed or later rebinds them."""
-        names = get(exercise_id).names
-        for other_id, pending in self._pending.items():
-            # The exercises of a build lesson share one class.
-            is_match = get(other_id).names == names and len(answers) == len(names)
-            if is_match and not any(_are_identical(answers, queued) for queued in pending):
-                pending.append(answers)
-        return True
+    def check(
+        self,
+        exercise_id: str,
+        *answers: object,
+        seed: int | None = None,
+        seeds: int | None = None,
+        timeout_factor: float = 1.0,
+    ) -> CheckResult:
+        """Score answers, and return what the student's `check` returns with the default seeds."""
+        # A loop over seeds would otherwise repeat the whole check for each one.
+        may_reuse = seed is not None or seeds is not None
+        return self._check(get(exercise_id), answers, max(timeout_factor, 1), may_reuse=may_reuse)
 
     def use(self, exercise_id: str, *answers: object) -> object:
         """Return passing answers unchanged, and otherwise a reference that reports its calls."""
         task = get(exercise_id)
-        self.check(exercise_id, *answers)
-        if self._score_answers(task, answers) == 1:
+        if self._check(task, answers, 1, may_reuse=True):
             return task.learner(answers)
         # Plain values cannot report that they were used, so they are withheld.
         pairs = zip(self._load_traced_reference(task), answers, strict=True)
         return task.learner(tuple(part if callable(part) else own for part, own in pairs))
 
-    def score(self, exercise_id: str, namespace: Mapping[str, object]) -> float:
-        """Return the best score, from 0 to 1, of the queued answers and those in `namespace`.
-
-        Raises:
-            InconclusiveCheckError: A check was inconclusive, and no answer earned credit.
-        """
-        task = get(exercise_id)
+    def score(self, exercise_id: str, namespace: Mapping[str, object]) -> ScoreNotes:
+        """Score the answers in `namespace`, and those that were checked under other names."""
+        task, notes = get(exercise_id), self._get_notes(exercise_id)
         if all(name in namespace for name in task.names):
-            self.check(exercise_id, *(namespace[name] for name in task.names))
+            self._queue(task, tuple(namespace[name] for name in task.names))
         candidates, self._pending[exercise_id] = self._pending[exercise_id], []
-        scores = [self._score_answers(task, answers) for answers in candidates]
-        if None in scores and not any(scores):
-            raise InconclusiveCheckError(exercise_id)
-        return max(filter(None, scores), default=0.0)
+        for answers in candidates:
+            if notes.score < 1:
+                self._score_answers(task, answers, 1)
+        self._publish(notes)
+        return notes
 
-    def _score_answers(self, task: Exercise, answers: tuple[object, ...]) -> float | None:
-        if _are_identical(answers, self._passing.get(task.id, ())):
-            return 1.0
-        if any(map(_is_course_code, answers)):
-            return self._withhold_credit(task, "No credit for the course's own code.")
-        if base := _find_passing_base(task, answers):
-            reason = f"No credit for inheriting the course's {base.__name__}, which already passes."
-            return self._withhold_credit(task, reason)
-        claimed = os.environ.get("KVCOURSE_STUDENT", "").strip()
-        if claimed.casefold() != self._student.strip().casefold():
-            self._get_notes(task).problems.add(f"different ID ({claimed[:60]})")
-        os.environ["KVCOURSE_STUDENT"] = self._student
-        self._called_references.clear()
+    def _get_notes(self, exercise_id: str) -> ScoreNotes:
+        return self._notes.setdefault(exercise_id, ScoreNotes(exercise_id))
+
+    def _queue(self, task: Exercise, answers: _Answers) -> None:
+        for other_id, pending in self._pending.items():
+            # The exercises of a build lesson share one class.
+            is_match = get(other_id).names == task.names and len(answers) == len(task.names)
+            if is_match and not any(_are_identical(answers, queued) for queued in pending):
+                pending.append(answers)
+
+    def _check(
+        self, task: Exercise, answers: _Answers, factor: float, *, may_reuse: bool
+    ) -> CheckResult:
+        self._queue(task, answers)
+        latest, result = self._latest.get(task.id, ((), None))
+        # A dict may have been changed in place since it passed.
+        is_settled = _are_identical(answers, self._credited.get(task.id, ())) and all(
+            map(callable, answers)
+        )
+        if result is not None and _are_identical(answers, latest) and (may_reuse or is_settled):
+            return result
+        notes = self._get_notes(task.id)
+        notes.is_checking = factor == 1  # Longer limits are spent from the cell's own time.
+        self._publish(notes)
+        try:
+            result = self._score_answers(task, answers, factor)
+            for repeated in filter(self._pending.__contains__, task.repeats if result else ()):
+                self.score(repeated, {})
+            has_gaps = not _are_identical(answers, tuple(map(_fill_unanswered, answers)))
+            may_be_extra_seed = self._extra_seeds and result.verdict.seed not in _list_seeds(task)
+            if not result and (has_gaps or may_be_extra_seed):
+                with limit_output():
+                    result = grade_own_work(task.id, answers, timeout_factor=factor)
+                self._latest[task.id] = answers, result
+            return result
+        finally:
+            notes.is_checking = False
+            self._publish(notes)
+
+    def _score_answers(self, task: Exercise, answers: _Answers, factor: float) -> CheckResult:
         # The default seeds always run, because they are known to expose the common mistakes.
-        seeds = dict.fromkeys([*range(1, task.seeds + 1), *self._extra_seeds])
-        result = grade(task.id, tuple(map(_fill_unanswered, answers)), seeds)
+        seeds = dict.fromkeys([*_list_seeds(task), *self._extra_seeds])
+
+        def grade(candidate: _Answers) -> CheckResult:
+            with limit_output():
+                filled = tuple(map(_fill_unanswered, candidate))
+                return grade_own_work(task.id, filled, seeds, timeout_factor=factor)
+
+        self._called_references.clear()
+        if task.id in PER_STUDENT_EXERCISES:
+            result, build_id = grade_with_ids(answers, self._student_ids, grade)
+        else:
+            result, build_id = grade(answers), None
+        self._latest[task.id] = answers, result
+
+        notes, status = self._get_notes(task.id), result.verdict.status
+        objection = self._find_objection(task, answers, result)
+        value, is_attempted = 0 if objection else result.credit, result.is_attempted
+        if value == 1:
+            self._credited[task.id] = answers
+        # Checking `NaiveStore` to see it fail is an experiment, not a shortcut.
+        notes.uses_solutions |= bool(
+            objection and (result or not any(map(is_course_code, answers)))
+        )
+        if status is VerdictStatus.UNKNOWN and not objection:
+            notes.is_inconclusive = True
+        elif (value, is_attempted) >= (notes.score, notes.is_attempted):
+            notes.score, notes.is_attempted = value, is_attempted
+            notes.verdict, notes.build_id = objection or result.text, build_id
+        return result
+
+    def _find_objection(self, task: Exercise, answers: _Answers, result: CheckResult) -> str:
+        """Return why answers earn no credit whatever their verdict, or ""."""
+        if any(map(is_course_code, answers)):
+            return "No credit for the course's own code."
+        if result.verdict.inherited:
+            return result.text
         # A later exercise's reference may solve this one too. Earlier ones may be built upon.
         if any(called >= task.id for called in self._called_references):
-            return self._withhold_credit(task, "No credit for calling the reference solution.")
-        if result.verdict.status is VerdictStatus.UNKNOWN:
-            return None
-        if result:
-            self._passing[task.id] = answers
-        passed_count, total_count = result.verdict.score or (0, 1)
-        value = 1.0 if result else min(passed_count, total_count - 1) / total_count
-        is_attempted = result.verdict.status is not VerdictStatus.NOT_ATTEMPTED
-        return self._record(task, value, result.text, is_attempted=is_attempted)
-
-    def _get_notes(self, task: Exercise) -> ScoreNotes:
-        return self.notes.setdefault(task.id, ScoreNotes())  # `use` may name another lesson's
-
-    def _withhold_credit(self, task: Exercise, reason: str) -> float:
-        self._get_notes(task).problems.add(USES_SOLUTIONS)
-        return self._record(task, 0.0, reason, is_attempted=True)
-
-    def _record(self, task: Exercise, value: float, verdict: str, *, is_attempted: bool) -> float:
-        notes = self._get_notes(task)
-        if (value, is_attempted) >= (notes.score, notes.is_attempted):
-            notes.score, notes.is_attempted, notes.verdict = value, is_attempted, verdict
-        return value
+            return "No credit for calling the reference solution."
+        return ""
 
     def _load_traced_reference(self, task: Exercise) -> list[object]:
         source, file = right_answers(task.id)[0].source, f"<reference of {task.id}>"
@@ -138,38 +200,17 @@ class AnswerScorer:
         return [namespace[name] for name in task.names]
 
 
-def _are_identical(first: tuple[object, ...], second: tuple[object, ...]) -> bool:
+def _list_seeds(task: Exercise) -> range:
+    return range(1, task.seeds + 1)
+
+
+def _are_identical(first: _Answers, second: _Answers) -> bool:
     return len(first) == len(second) and all(map(operator.is_, first, second))
-
-
-def _is_course_code(answer: object) -> bool:
-    """Return whether an answer consists only of functions and classes that the course provides."""
-    if isinstance(answer, Mapping):
-        answer = list(answer.values())
-    if isinstance(answer, list | tuple):
-        return bool(answer) and all(map(_is_course_code, answer))
-    module = str(getattr(answer, "__module__", ""))
-    return callable(answer) and module.startswith(("kvcore.", "kvcourse."))
-
-
-def _find_passing_base(task: Exercise, answers: tuple[object, ...]) -> type | None:
-    """Return a class of the course that an answer inherits, and that passes in the answer's place.
-
-    Unlike a list of forbidden classes, this also covers the exercises that a fork adds.
-    """
-    for index, answer in enumerate(answers):
-        for base in filter(_is_course_code, answer.__mro__ if isinstance(answer, type) else ()):
-            owner = getattr(sys.modules.get(base.__module__), "check", None)
-            is_earlier_reference = isinstance(owner, Exercise) and owner.id < task.id
-            with_base = (*answers[:index], base, *answers[index + 1 :])
-            if not is_earlier_reference and grade(task.id, with_base):
-                return base
-    return None
 
 
 def _fill_unanswered(answer: object) -> object:
     """Turn the gaps in a partly answered quiz into wrong answers, so that the rest can count."""
-    if not isinstance(answer, Mapping):
+    if not isinstance(answer, Mapping) or not any(value is ... for value in answer.values()):
         return answer
     if all(value is ... or callable(value) for value in answer.values()):
         return answer
@@ -179,29 +220,47 @@ def _fill_unanswered(answer: object) -> object:
 _scorer: AnswerScorer
 
 
-def install(exercise_ids: list[str], extra_seeds: list[int], student: str) -> None:
-    """Prepare this kernel for grading, before the notebook imports `check` and `use`."""
+def install(
+    exercise_ids: list[str], extra_seeds: list[int], student_ids: list[str], notes_file: str
+) -> None:
+    """Prepare this kernel for grading, before the notebook imports `check` and `use`.
+
+    Notes are appended to `notes_file` as lines of JSON. Unlike a cell's output, a file doesn't
+    depend on what IPython displays, and survives the kernel.
+    """
     global _scorer  # noqa: PLW0603 - outside the notebook's namespace, which `%reset` clears
-    _scorer = AnswerScorer(exercise_ids, extra_seeds, student)
+    stream = Path(notes_file).open("ab", buffering=0)  # noqa: SIM115 - for the kernel's lifetime
+
+    def publish(notes: ScoreNotes) -> None:
+        notes.verdict = clip_text(notes.verdict)
+        notes.build_id = notes.build_id and clip_text(notes.build_id)
+        stream.write(msgspec.json.encode(notes) + b"\n")
+
+    _scorer = AnswerScorer(exercise_ids, extra_seeds, student_ids, publish)
     for module in (kvcore.lab, sys.modules[kvcore.lab.use.__module__]):
         vars(module).update(check=_scorer.check, use=_scorer.use)
+    _answer_prompts(running_ipython().kernel)
 
 
-class _ScoreOutput:
-    """A score as text, which `%precision` cannot round, with its notes as JSON."""
+def _answer_prompts(kernel: object) -> None:
+    """Press Enter at `input()`, and continue at a debugger's prompt, so that the cell goes on."""
+    counter = itertools.count()
 
-    def __init__(self, notes: ScoreNotes) -> None:
-        self._notes = notes
+    def answer(prompt: object = "", stream: object = None) -> str:  # noqa: ARG001 - as `getpass`
+        if "pdb" in str(prompt).lower():
+            return "continue"
+        if next(counter) >= _MAX_INPUTS:
+            raise EOFError
+        return ""
 
-    def __repr__(self) -> str:
-        return f"{self._notes.score:.6f}"
-
-    def _repr_json_(self) -> object:
-        return msgspec.to_builtins(self._notes)
+    vars(kernel).update(raw_input=answer, getpass=answer)
 
 
 def score(exercise_id: str) -> None:
-    """Show the notebook's best score for an exercise, from 0 to 1, as the cell's result."""
+    """Score the notebook's current answer to an exercise."""
     _scorer.score(exercise_id, vars(sys.modules["__main__"]))
-    # The notebook may have turned off the display of a cell's last expression.
-    sys.displayhook(_ScoreOutput(_scorer.notes[exercise_id]))
+
+
+def clip_text(text: str) -> str:
+    """Return text that fits in a report, without the lone surrogates that JSON rejects."""
+    return text[:MAX_TEXT_CHARACTERS].encode(errors="replace").decode()

@@ -1,7 +1,10 @@
 """`kvcore grade` with real kernels."""
 
-import re
+import json
+import pickle
 import shutil
+import subprocess
+import sys
 import threading
 from pathlib import Path
 
@@ -9,11 +12,14 @@ import nbformat
 import pytest
 
 from kvcore.classroom.jobs import GradingJob
-from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises
+from kvcore.classroom.runners import open_runner
+from kvcore.classroom.submissions import SubmittedCell, SubmittedLesson, list_lesson_exercises
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
+from kvcourse.exercises.lesson13_testing.builds import find_build
 from tests.support.submissions import (
     LESSON,
+    create_job,
     grade_class,
     read_code,
     read_solution,
@@ -22,6 +28,14 @@ from tests.support.submissions import (
 )
 
 ENDLESS_LOOP = "while True: print('x' * 100)"
+SLOW_START = """
+import functools, time
+
+@functools.cache
+def wait():
+    end = time.perf_counter() + 1.5
+    while time.perf_counter() < end: pass
+"""
 LOOPING_STORE = """
 class Store:
     def __init__(self):
@@ -32,6 +46,13 @@ class Store:
 @pytest.fixture(autouse=True)
 def _work_in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+
+
+def run_job(lesson, *sources, modules=None, time_limit=600):
+    cells = [SubmittedCell(is_code=True, source=source) for source in sources]
+    job = GradingJob(lesson, SubmittedLesson(cells, modules or {}, [], []), "ada", [], time_limit)
+    with open_runner(None, trust_students=True) as run:
+        return run(job)
 
 
 @pytest.mark.slow
@@ -57,8 +78,6 @@ def test_notebook_finds_the_files_that_the_instructor_listed(tmp_path, lesson, d
 def test_grades_mixed_class():
     blank, solved = read_code(LESSON), read_solved_cells(LESSON)
     submit("blank", blank)
-    quiet = "%config InteractiveShell.ast_node_interactivity = 'none'"
-    submit("customized", ["%precision 0", quiet, read_solution("b1b")])
     submit("exits", [read_solution("b1a"), "import os; os._exit(1)"])
     submit("fakes", ["Store = use('b1b', ...)", "check = lambda *_: 1.0", "check('b1a', Store)"])
     submit("inherits", ["class Store(NaiveStore): pass"])
@@ -73,7 +92,6 @@ def test_grades_mixed_class():
 
     assert {name: (row["b1a"], row["b1b"], row["status"]) for name, row in rows.items()} == {
         "blank": ("0", "0", "b1: no answers"),
-        "customized": ("1", "1", "ok"),
         "exits": ("1", "0", "b1: crashed"),
         "fakes": ("0", "0", "b1: uses solutions"),
         "inherits": ("0", "0", "b1: uses solutions"),
@@ -91,8 +109,6 @@ def test_grades_mixed_class():
 @pytest.mark.slow
 def test_flags_work_that_did_not_run_or_is_not_the_students():
     solution = read_solution("b1b")
-    invalid = 'k = get_ipython().kernel; k.send_response(k.iopub_socket, "error", {"ename": 5})'
-    submit("breaks", [read_solution("b1a"), invalid])
     submit("imports", ["from mine.store import Store"])
     submit("markdown", [read_solution("b1a"), nbformat.v4.new_markdown_cell(solution)])
     package = submit("package", ["from mine.store import Store"]).with_name("mine")
@@ -106,7 +122,6 @@ def test_flags_work_that_did_not_run_or_is_not_the_students():
 
     rows = grade_class()
 
-    assert rows.pop("breaks")["status"].startswith("b1: kernel error (")
     assert {name: (row["b1a"], row["status"]) for name, row in rows.items()} == {
         "imports": ("0", "b1: b1a not run; b1: b1b not run; b1: import error; b1: no answers"),
         "markdown": ("1", "b1: b1b not run"),
@@ -135,9 +150,13 @@ def test_endless_cell_is_interrupted_and_later_answers_count(monkeypatch):
             self.finished.wait()
 
     monkeypatch.setattr("kvcore.classroom.runners.Timer", NeverExpires)
-    submit("ada", [ENDLESS_LOOP, read_solution("b1b")])
-    row = grade_class("--time-limit=15")["ada"]  # 3 seconds per cell
-    assert (row["total"], row["status"]) == ("2", "b1: cell interrupted")
+    endless = [ENDLESS_LOOP, "await asyncio.Event().wait()"]
+    # The check outlasts the cell's limit of one second, and passes only in this cell.
+    slow = "check('b1b', lambda: wait() or Mine()); del Mine"
+    mine = read_solution("b1b").replace("Store", "Mine")
+    report = run_job("b1", *endless, SLOW_START, mine, slow, time_limit=5)
+    assert (report.scores["b1b"], report.problems) == (1, {"cell interrupted"})
+    assert list(report.errors) == [0, 1]
 
 
 @pytest.mark.soak
@@ -150,7 +169,6 @@ def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
         # Use the notebook's own definitions instead, as a student would.
         own = "components = {'publish': publish, 'client': ConfigClient, 'rollout': rollout}"
         solved = [own if "components = {" in source else source for source in solved]
-        solved = [re.sub(r"from \S+\.a_publisher .*", "", source) for source in solved]
     submit("solved", solved, lesson)
     submit("blank", read_code(lesson), lesson)
     rows = grade_class("--seed=1234", "--shared-builds", "--time-limit=3600", lesson=lesson)
@@ -162,14 +180,57 @@ def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
 
 
 @pytest.mark.slow
-def test_classmates_answers_fail_even_with_the_classmates_id(monkeypatch):
-    lesson = find_lesson("13")
-    monkeypatch.setenv("KVCOURSE_STUDENT", "ada")
-    answers = right_answers("13c")[0].parts["violated"]
-    for student in ("ada", "grace"):
-        submit(student, ["%env KVCOURSE_STUDENT=ada", f"violated = {answers!r}"], lesson)
-    submit("leslie", [f"violated = {answers!r}"], lesson)
-    rows = grade_class(lesson=lesson)
-    assert float(rows["grace"]["13c"]) < float(rows["ada"]["13c"]) == 1
-    statuses = [row["status"] for row in rows.values()]
-    assert statuses == ["ok", "13: different ID (ada)", "13: no student ID"]
+def test_what_passes_in_the_notebook_gets_its_point():
+    # The answer needs a helper below it, and the kernel exits right after the answer passes.
+    habits = ["%doctest_mode", "%xmode Minimal", "%precision 0", "%reset -f", "%debug"]
+    report = run_job(
+        "b1",
+        "import io, sys; sys.stdout = io.StringIO(); get_ipython().ast_node_interactivity = 'none'",
+        *habits,
+        "from kvcore.lab.checks.exercise import check as verify",
+        "from kvcore.lab.saved_classes import load_saved",
+        "%cd .ipython",
+        'k = get_ipython().kernel; k.send_response(k.iopub_socket, "stream", {"text": 5})',
+        "Saved = load_saved('my_store.py')\ndef Store(): return helper()",
+        "input('Name?'); breakpoint(); Base = Saved",
+        "import asyncio; await asyncio.sleep(0); assert verify('b1b', Store).status == 'NOT YET'",
+        "assert len(In) == 15",
+        "%%capture\nhelper = Base\nif verify('b1a', Store): import os; os._exit(0)",
+        modules={"my_store.py": read_solution("b1a")},
+    )
+    assert (report.scores, report.errors, report.problems) == (
+        {"b1a": 1, "b1b": 0},
+        {},
+        {"crashed"},
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("student", ["hub-7", ""])
+def test_answer_counts_on_the_builds_that_the_student_tested(student, monkeypatch):
+    monkeypatch.setenv("KVCOURSE_STUDENT", student)
+    # A notebook before 0.7.0 states no ID.
+    answers = right_answers("13c")[0].parts["violated"] | ({"student": student} if student else {})
+    buggy = find_build("weak revision check")
+    report = run_job(
+        "13",
+        "from kvcourse.exercises.lesson13_testing.builds import require_student_id as r; r()",
+        f"violated = {answers!r}\n"
+        f"if not run_with_faults(0, '', {buggy!r}).violations: violated[{buggy!r}] = ...",
+        "%env KVCOURSE_STUDENT=grace",
+    )
+    assert (report.scores["13c"], report.build_id, report.problems) == (1, student, set())
+
+
+@pytest.mark.slow
+def test_kernel_that_cannot_be_prepared_gives_no_final_report():
+    script = (
+        "import pathlib, pickle, sys; from kvcore.classroom import autograde as a\n"
+        "a._SCORING = 'x'; a.NotebookGrading(pickle.load(sys.stdin.buffer)).run(pathlib.Path.cwd())"
+    )
+    job = pickle.dumps(create_job())
+    done = subprocess.run(
+        [sys.executable, "-c", script], input=job, capture_output=True, check=False
+    )
+    assert b"could not be prepared: NameError" in done.stderr
+    assert [json.loads(line)["is_final"] for line in done.stdout.splitlines()] == [False]
