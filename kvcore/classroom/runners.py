@@ -39,7 +39,7 @@ print(matplotlib.get_cachedir())
 _BUILD_COMMAND = "docker build -f docker/lab.Dockerfile --build-arg EXTRAS=course,grading -t {} ."
 _INHERITED_VARIABLES = re.compile(
     r"KVCOURSE_TIMEOUT_FACTOR|KVCORE_OWNER_\w+|PATH|LANG|LC_[A-Z]+|TZ|USER|LOGNAME"
-    r"|PYTHON(PATH|HOME|NOUSERSITE|UTF8)|(DY)?LD_LIBRARY_PATH"
+    r"|PYTHON(HOME|NOUSERSITE|UTF8)|(DY)?LD_LIBRARY_PATH"
     r"|SYSTEM(ROOT|DRIVE)|WINDIR|COMSPEC|PATHEXT|PROCESSOR_\w+|USERNAME"  # Windows
 )
 _NO_DOWNLOADS = {"PIP_NO_INDEX": "1"}  # `%pip install` fails at once
@@ -142,6 +142,7 @@ def _build_environment(inherited: dict[str, str], folder: Path) -> dict[str, str
         **dict.fromkeys(("HOME", "USERPROFILE", "TMPDIR", "TEMP", "TMP"), str(folder)),
         **_NO_DOWNLOADS,
         "MPLCONFIGDIR": str(folder / ".matplotlib"),
+        "PYTHONPATH": os.pathsep.join([inherited["PYTHONPATH"], str(KVCOURSE.parent)]),
         "PYTHONUSERBASE": site.getuserbase(),  # the packages of `pip install --user`
     }
 
