@@ -43,7 +43,7 @@ def grade_with_ids(
     if all(value is ... for value in findings.values()):
         return grade((findings,)), None
 
-    stated = [answer[_KEY]] if isinstance(answer.get(_KEY), str) else []
+    stated = [str(answer[_KEY])] if isinstance(answer.get(_KEY), str | int) else []
     results = []
     for student in dict.fromkeys(map(_normalize, [*stated, os.getenv(VARIABLE, ""), *student_ids])):
         with patch.dict(os.environ, {VARIABLE: student}):

@@ -209,8 +209,9 @@ def test_what_passes_in_the_notebook_gets_its_point():
 @pytest.mark.parametrize("student", ["hub-7", ""])
 def test_answer_counts_on_the_builds_that_the_student_tested(student, monkeypatch):
     monkeypatch.setenv("KVCOURSE_STUDENT", student)
-    # A notebook before 0.7.0 states no ID.
-    answers = right_answers("13c")[0].parts["violated"] | ({"student": student} if student else {})
+    answers = right_answers("13c")[0].parts["violated"] | {"student": student}
+    if not student:
+        del answers["student"]  # as in a notebook before 0.7.0
     buggy = find_build("weak revision check")
     report = run_job(
         "13",

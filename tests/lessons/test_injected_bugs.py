@@ -54,7 +54,10 @@ def test_harmless_build_behaves_like_kvcore(change, seed):
 
 
 def load_solution(exercise_id):
-    return tuple(right_answers(exercise_id)[0].parts.values())
+    """Return a solution as notebooks before 0.7.0 have it, without an ID."""
+    (answer,) = right_answers(exercise_id)[0].parts.values()
+    del answer["student"]
+    return (answer,)
 
 
 @pytest.mark.parametrize("exercise_id", [pytest.param("13b", marks=pytest.mark.slow), "13c"])

@@ -94,6 +94,7 @@ check = replace(_QUIZ, check=_grade)  # the student ID can change after this mod
 
 violated_by_kind_of_violation = solution(
     {
+        "student": "",  # or your ID
         # "condition": an update succeeded although the key had a newer revision.
         find_build("weak revision check"): "compare-and-set checks the revision",
         # "phantom" and "moved": an ack was lost, and the retry was stored too.
