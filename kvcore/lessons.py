@@ -137,9 +137,14 @@ def reset_lesson(lesson: Path, folder: Path) -> Path | None:
 
 
 def move_to_backup(file: Path) -> Path:
-    """Rename a file to the first unused name like `….old-1.ipynb`, and return the new path."""
+    """Rename a file to its next backup, and return the new path."""
+    return file.rename(choose_backup_path(file))
+
+
+def choose_backup_path(file: Path) -> Path:
+    """Return the first unused name like `….old-1.ipynb`."""
     candidates = (file.with_suffix(f".old-{n}{file.suffix}") for n in count(1))
-    return file.rename(next(path for path in candidates if not path.exists()))
+    return next(path for path in candidates if not path.exists())
 
 
 def write_atomically(

@@ -1,5 +1,6 @@
-"""Build the notebook that tells a student how one lesson was graded."""
+"""Write the notebook that tells a student how one lesson was graded."""
 
+import json
 import re
 from pathlib import Path
 
@@ -7,9 +8,12 @@ import nbformat
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_output
 
 from kvcore.classroom.jobs import GradingReport
+from kvcore.classroom.results import OWNER_ONLY
 from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises, parse_cells
+from kvcore.lessons import hash_content, write_atomically
 
 _MAX_CELLS = 200
+_STAMP = "kvcore_cells_hash"  # in the metadata, so that a notebook shows whether it was edited
 # Other statuses, such as a suspicion, are for the instructor alone.
 _EXPLANATIONS = {
     "missing": "Your submission has no readable notebook for this lesson.",
@@ -17,7 +21,6 @@ _EXPLANATIONS = {
     "unused": "Another file of yours seems to contain answers, but was not graded.",
     "not run": "An answer did not run. Check that it is in a code cell, complete and error-free.",
     "import error": "Your code needs a module or a file that was not available.",
-    "different ID": "The notebook sets another student ID than the one it was graded with.",
     "cell interrupted": "A cell ran too long and was interrupted.",
     "timeout": "The notebook reached the time limit, so its remaining cells did not run.",
     "crashed": "The kernel exited, so the remaining cells did not run.",
@@ -52,5 +55,30 @@ def render_feedback(lesson: Path, submitted: SubmittedLesson, report: GradingRep
         cells.append(new_code_cell(source, outputs=outputs))
     for index, cell in enumerate(cells):
         cell.id = str(index)  # so that the same result gives the same file
-    text: str = nbformat.writes(new_notebook(cells=cells))
+    stamp = hash_content(json.dumps({"cells": cells}).encode())
+    text: str = nbformat.writes(new_notebook(cells=cells, metadata={_STAMP: stamp}))
     return text.encode()
+
+
+def is_edited(file: Path) -> bool:
+    """Return whether a feedback file exists, and someone has changed its cells."""
+    if not file.exists():
+        return False
+    metadata = _read_metadata(file)
+    return metadata != {} and (metadata or {}).get(_STAMP) != hash_content(file.read_bytes())
+
+
+def write_feedback(file: Path, content: bytes) -> Path | None:
+    """Write a feedback notebook for its owner only, and return the path of a backup, if any."""
+    for folder in (file.parent.parent, file.parent):
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    # Releases before 0.7.0 wrote no metadata, so an edit outside Jupyter would go unnoticed.
+    is_unstamped = file.exists() and _read_metadata(file) == {}
+    return write_atomically(file, content, back_up=is_unstamped, mode=OWNER_ONLY)
+
+
+def _read_metadata(file: Path) -> dict[str, object] | None:
+    try:
+        return dict(json.loads(file.read_bytes())["metadata"])
+    except (ValueError, KeyError, TypeError):
+        return None

@@ -8,7 +8,6 @@ concurrency:
   cancel-in-progress: true
 jobs:
   grade:
-    if: github.actor != 'github-classroom[bot]'
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
@@ -24,7 +23,7 @@ jobs:
         run: pip install -c .github/constraints.txt "kvcore[course,grading] @ ${KVCORE_SOURCE:?ask your instructor to set this variable}"
       - name: Grade
         run: |
-          kvcore grade . --student "$GITHUB_ACTOR" LESSON_OPTIONS
+          kvcore grade . --student "$GITHUB_ACTOR" --trust-students LESSON_OPTIONS
           { echo '```'; cat grades.csv; echo '```'; } >>"$GITHUB_STEP_SUMMARY"
       - name: Require full marks
         shell: python

@@ -1,0 +1,94 @@
+"""Import the `grades.csv` in which releases before 0.7.0 kept their results."""
+
+import re
+from itertools import count
+from pathlib import Path
+
+from kvcore.classroom.results import GradingStage, LessonResult, LockedStore
+from kvcore.classroom.roster import GENERATED_COLUMN
+from kvcore.classroom.spreadsheets import is_reformatted_id, parse_number, read_csv
+from kvcore.classroom.students import IMPORTED, NUMBER_COLUMN, GradingError, Student, group_by
+
+_EXERCISE = re.compile(r"[\dbx]\d[a-z]")
+_LESSON_PREFIX = re.compile(r"[\dbx]\d: ")
+_REQUIRED = {"student", "total", "possible", "status"}
+
+
+def import_grades(file: Path, store: LockedStore) -> list[str]:
+    """Add the file's rows to an empty store, and return notes on what stays only in the file.
+
+    Raises:
+        GradingError: The file is not the grader's, or a spreadsheet has damaged it.
+    """
+    rows = read_csv(file)
+    starts = [i for i, row in enumerate(rows) if set(map(str.casefold, row)) >= _REQUIRED]
+    if rows and not starts:
+        raise GradingError(
+            f"{file} exists, and lacks the headings student, total, possible and status. If it "
+            "holds earlier grades, restore them. Otherwise, choose another --output."
+        )
+    header, *body = rows[starts[0] :] if rows else [[]]
+    headings = [heading.casefold() for heading in header]
+    exercises = list(dict.fromkeys(filter(_EXERCISE.fullmatch, headings)))
+    # In reverse, so that the grader's column wins against an added one with the same heading.
+    records = [dict(zip(headings[::-1], row[::-1], strict=True)) for row in body if row != header]
+    records = [row for row in records if any(row[key] for key in ("student", *exercises))]
+    _check_damage(file, records, exercises)
+
+    added = [it for it in header if it and not GENERATED_COLUMN.fullmatch(it.casefold())]
+    notes = [f"Your columns stay only there: {', '.join(added)}. See --roster."] if added else []
+    taken: set[str] = set()
+    for row in records:
+        student = _choose_student(row, taken)
+        if student.name != row["student"]:
+            notes.append(f"{row['student']} had another row, which is now {student.name}.")
+        scores = {key: parse_number(row[key]) or 0.0 for key in exercises}
+        if row["total"].replace(",", ".") != f"{round(sum(scores.values()), 3):g}":
+            notes.append(f"The edited total of {student.label}, {row['total']}, stays only there.")
+        store.save_student(student)
+        for lesson, keys in group_by(exercises, lambda key: key[:2]).items():
+            result = _build_result(lesson, {key: scores[key] for key in keys}, row["status"])
+            store.save_result(student, lesson, result)
+    return notes
+
+
+def _check_damage(file: Path, records: list[dict[str, str]], exercises: list[str]) -> None:
+    damage = []
+    for row in records:
+        name, number = row["student"], row.get(NUMBER_COLUMN, "")
+        if not name or is_reformatted_id(name) or not re.fullmatch(r"(#\d+)?", number):
+            damage.append(f"the ID {f'{name} {number}'.strip()!r}")
+        damage += [
+            f"{name}: {key} is {row[key]!r}, but a score is from 0 to 1"
+            for key in exercises
+            if (score := parse_number(row[key])) is None or not 0 <= score <= 1
+        ]
+    if damage:
+        raise GradingError(
+            f"A spreadsheet or an edit has damaged {file}, so nothing was changed. Correct these "
+            "cells in a text editor, restore a backup, or choose another --output:",
+            damage,
+        )
+
+
+def _choose_student(row: dict[str, str], taken: set[str]) -> Student:
+    """Keep every row, although an ID could have several."""
+    first = Student(row["student"], row.get(NUMBER_COLUMN, ""), IMPORTED)
+    student, copies = first, count(2)
+    while (student.number or student.label.casefold()) in taken:
+        student = Student(f"copy {next(copies)} of {first.label}", "", IMPORTED)
+    taken.add(student.number or student.label.casefold())
+    return student
+
+
+def _build_result(lesson: str, scores: dict[str, float], status: str) -> LessonResult:
+    problems = [
+        problem
+        for problem in status.split("; ")
+        if problem not in ("ok", "")
+        if problem.startswith(f"{lesson}: ") or not _LESSON_PREFIX.match(problem)
+    ]
+    no_work = {f"{lesson}: missing", f"{lesson}: unedited", "absent"}
+    has_work = any(scores.values()) or no_work.isdisjoint(problems)
+    stage = GradingStage.GRADED if has_work else GradingStage.NO_WORK
+    return LessonResult(stage, scores, problems, IMPORTED)

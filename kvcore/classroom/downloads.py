@@ -1,0 +1,222 @@
+"""Split a folder or an archive into the submissions of a class."""
+
+import zipfile
+from collections.abc import Container
+from contextlib import ExitStack
+from pathlib import Path, PurePosixPath
+from tempfile import TemporaryFile
+from typing import IO
+
+from kvcore.classroom.platform_names import PlatformName, parse_canvas_name, parse_moodle_name
+from kvcore.classroom.students import (
+    CANVAS,
+    NAMES,
+    GradingError,
+    Student,
+    group_by,
+    normalize_name,
+)
+from kvcore.classroom.submissions import (
+    READ_ERRORS,
+    SubmittedFile,
+    is_system_file,
+    list_files,
+    list_members,
+)
+from kvcore.lessons import EXAMPLES, EXTRAS, lessons
+from kvcore.structs import FrozenStruct
+
+_MAX_INNER_ARCHIVE_BYTES = 2_000_000_000
+_MAX_OWN_COPIES = 3  # a folder with more copies of the work is a class
+_OWN_FOLDERS = frozenset(("work", "handout", "kvcore-course", EXAMPLES, EXTRAS))
+
+
+class Handin(FrozenStruct):
+    """What one student handed in.
+
+    Attributes:
+        entry: The name of the first file or folder, for messages.
+        version: Canvas's highest file ID, or 0.
+    """
+
+    student: Student
+    entry: str
+    files: list[SubmittedFile]
+    version: int = 0
+
+
+class Download(FrozenStruct):
+    """The argument SUBMISSIONS, and what the instructor has stated about it.
+
+    Attributes:
+        source: `CANVAS`, `NAMES`, or "" if they have stated neither.
+        numbers: The platform's numbers in the roster.
+        excluded: The instructor's own files, in case they are among the submissions.
+        stack: Keeps the archives open while the files are in use.
+    """
+
+    path: Path
+    source: str
+    numbers: Container[str]
+    excluded: Container[Path]
+    stack: ExitStack
+
+    def list_class(self) -> list[Handin]:
+        """Return each student's work.
+
+        Raises:
+            GradingError: The names or the layout have several meanings.
+            OSError: The download cannot be read.
+        """
+        files = self._list_top()
+        while (inner := self._list_inner(files)) and self._is_class(inner, files[0]):
+            files = inner
+        if not files:
+            raise GradingError(f"{self.path} is empty.")
+        if _has_lesson(files):
+            raise GradingError("Put each student's notebooks in a subfolder, or pass --student ID.")
+        if not self.source and (
+            unsure := [
+                entry
+                for entry in group_by(files, _get_entry)
+                if parse_canvas_name(entry) and not parse_moodle_name(entry)
+            ]
+        ):
+            raise GradingError(
+                "These names could be Canvas's. If they are, pass --from canvas, or Canvas's "
+                "gradebook as --roster. If they are student IDs, pass --from names.",
+                unsure,
+            )
+        return self._split(files)
+
+    def find_student(self, wanted: str) -> Handin:
+        """Return the work of one student: their part of a class, or else the whole download."""
+        files = list_files(self.path, self.excluded)
+        for part in map(normalize_name, self.path.parts):  # students choose the inner names
+            if (name := self._parse(part)) and name.student.is_called(wanted):
+                return Handin(name.student, part, files, name.version)
+        whole = Handin(Student(wanted), self.path.name, files)
+        is_own = whole.student.is_called(_get_id(files[0]))
+        level = [] if is_own else self._list_inner(files, is_root=True)
+        while level and not _has_lesson(level):
+            handins = [it for it in self._split(level) if it.student.number or _has_work(it.files)]
+            chosen = [it for it in handins if it.student.is_called(wanted)]
+            if len(chosen) == 1:
+                return chosen[0]
+            is_platform = sum(it.student.source != NAMES for it in handins) > 1
+            if chosen or is_platform or len(handins) > _MAX_OWN_COPIES:
+                raise GradingError(
+                    f"{self.path} holds several students' work. Pass one of these as --student, "
+                    f"or rename it to {wanted} if it is all one student's:",
+                    (f"'{it.student.label}' ({it.entry})" for it in chosen or handins),
+                )
+            level = self._list_inner(level)
+        return whole
+
+    def _list_top(self) -> list[SubmittedFile]:
+        if self.path.is_dir():  # unlike a student's links, the instructor's are followed
+            entries = (path for path in sorted(self.path.iterdir()) if path not in self.excluded)
+            files = [file for entry in entries for file in list_files(entry, self.excluded)]
+            return [file for file in files if not is_system_file(file)]
+        try:
+            return self._list_archive(self.stack.enter_context(self.path.open("rb")))
+        except zipfile.BadZipFile:
+            raise GradingError(f"{self.path} is neither a folder nor a ZIP archive.") from None
+
+    def _list_inner(
+        self, files: list[SubmittedFile], *, is_root: bool = False
+    ) -> list[SubmittedFile]:
+        """If there is only one entry, and no platform named it, return what it contains."""
+        entries = group_by(files, _get_entry)
+        if len(entries) != 1 or (not is_root and self._parse(*entries)):
+            return []
+        if all(len(file.path.parts) > 1 for file in files):
+            inner = [SubmittedFile(PurePosixPath(*it.path.parts[1:]), it.open) for it in files]
+            return [file for file in inner if not is_system_file(file)]
+        try:
+            opener = files[0].open
+            return self._list_archive(self.stack.enter_context(opener())) if opener else []
+        except READ_ERRORS:  # it is one student's file, and its status will say what is wrong
+            return []
+
+    def _list_archive(self, stream: IO[bytes]) -> list[SubmittedFile]:
+        if isinstance(stream, zipfile.ZipExtFile):  # each seek would decompress it from the start
+            packed, stream = stream, self.stack.enter_context(TemporaryFile())  # noqa: SIM115
+            while chunk := packed.read(2**20):
+                if stream.write(chunk) and stream.tell() > _MAX_INNER_ARCHIVE_BYTES:
+                    raise GradingError(f"{self.path} holds an archive of over 2 GB. Extract it.")
+        members = list_members(zipfile.ZipFile(stream), PurePosixPath())
+        return [file for file in members if not is_system_file(file)]
+
+    def _is_class(self, inner: list[SubmittedFile], outer: SubmittedFile) -> bool:
+        """Return whether the only entry holds a class, rather than one student's work."""
+        entries, name = group_by(inner, _get_entry), _get_id(outer)
+        if _has_lesson(inner):
+            return False
+        if any(map(self._parse, entries)):
+            return True
+        copies = [files[0] for files in entries.values() if _has_work(files)]
+        is_named_like_class = name.casefold() == "submissions" or (
+            name == normalize_name(self.path.stem) and len(copies) > 1
+        )
+        folders = {_get_id(it) for it in copies if not _get_entry(it).endswith(".ipynb")}
+        if len(copies) > _MAX_OWN_COPIES and not folders & _OWN_FOLDERS:
+            return True
+        if folders <= {name, *_OWN_FOLDERS} and name.casefold() != "submissions":
+            return False
+        if is_named_like_class:
+            return True
+        raise GradingError(
+            f"Is {_get_entry(outer)} one student or a class? For a student, add --student "
+            f"'{name}'. For a class, pass the folder or archive that directly holds these:",
+            entries,
+        )
+
+    def _parse(self, entry: str) -> PlatformName | None:
+        if self.source == NAMES:
+            return None
+        moodle = None if self.source == CANVAS else parse_moodle_name(entry)
+        return moodle or parse_canvas_name(entry, self.numbers)
+
+    def _split(self, files: list[SubmittedFile]) -> list[Handin]:
+        handins = []
+        by_student: dict[Student, list[tuple[str, PlatformName]]] = {}
+        entries = group_by(files, _get_entry)
+        for entry, own in entries.items():
+            if name := self._parse(entry):
+                by_student.setdefault(name.student, []).append((entry, name))
+            else:
+                handins.append(Handin(Student(_get_id(own[0])), entry, own))
+        for student, names in by_student.items():
+            renamed = [
+                SubmittedFile(PurePosixPath(original, *file.path.parts[1:]), file.open)
+                for entry, name in names
+                for original in name.files
+                for file in entries[entry]
+            ]
+            version = max(name.version for _, name in names)
+            handins.append(Handin(student, names[0][0], renamed, version))
+        return handins
+
+
+def _get_entry(file: SubmittedFile) -> str:
+    return normalize_name(file.path.parts[0])
+
+
+def _get_id(file: SubmittedFile) -> str:
+    """Return the name of the file's outermost folder, or else its own without the extension."""
+    entry = _get_entry(file)
+    return entry if len(file.path.parts) > 1 else PurePosixPath(entry).stem.removesuffix(".tar")
+
+
+def _has_lesson(files: list[SubmittedFile]) -> bool:
+    """Return whether a lesson is among the entries, or a copy such as `NAME-Copy1.ipynb`."""
+    stems = tuple(lesson.stem for lesson in lessons())
+    return any(
+        len(it.path.parts) == 1 and it.path.suffix == ".ipynb" and it.path.name.startswith(stems)
+        for it in files
+    )
+
+
+def _has_work(files: list[SubmittedFile]) -> bool:
+    return any(file.path.suffix.lower() in (".ipynb", ".zip") for file in files)

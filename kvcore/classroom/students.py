@@ -1,0 +1,86 @@
+"""Who a student is, and the error that stops the grader when it cannot tell."""
+
+import re
+import unicodedata
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+from kvcore.structs import FrozenStruct
+
+# Where a student's ID comes from. The values are stored, and appear in messages.
+NAMES = "names"
+CANVAS = "Canvas"
+ANONYMOUS_CANVAS = "anonymous Canvas"
+MOODLE = "Moodle"
+IMPORTED = "imported"
+
+NUMBER_COLUMN = "platform_number"
+_MAX_ID_CHARACTERS = 55  # in UTF-8, they must fit in a folder's name together with a number
+_T = TypeVar("_T")
+
+
+class GradingError(Exception):
+    """The instructor must act. The message says how, and is followed by one line per case."""
+
+    def __init__(self, message: str, cases: Iterable[str] = ()) -> None:
+        lines = (re.sub(r"[\x00-\x1f\x7f-\x9f]", "?", case) for case in cases)
+        super().__init__("\n  ".join([message, *lines]))
+
+
+class Student(FrozenStruct):
+    """A student or a group.
+
+    Attributes:
+        name: The ID, or the name as a platform writes it, in Unicode's composed form.
+        number: The platform's number, such as `#101`, or an empty string. Without the `#`, a
+            spreadsheet could round or reformat it.
+        source: `NAMES`, `IMPORTED`, or a platform.
+    """
+
+    name: str
+    number: str = ""
+    source: str = NAMES
+
+    @property
+    def key(self) -> str:
+        """What identifies the student: the number if there is one, and otherwise the name."""
+        return self.number or f"name:{self.name}"
+
+    @property
+    def label(self) -> str:
+        """The student's name in messages, and the name of their feedback folder."""
+        return f"{clean_id(self.name)} {self.number}" if self.number else clean_id(self.name)
+
+    def is_called(self, text: str) -> bool:
+        """Return whether `text` is the student's name, number or label, in any case."""
+        names = (self.name, self.label, self.number, self.number[1:])
+        return text.casefold() in map(str.casefold, names)
+
+
+def normalize_name(name: str) -> str:
+    """Compose accents, which macOS stores apart from their letters."""
+    return unicodedata.normalize("NFC", name)
+
+
+def clean_id(name: str) -> str:
+    """Return an ID that is harmless in a CSV file and as the name of a folder."""
+    name = name[:_MAX_ID_CHARACTERS]
+    return re.sub(r'^\W|[\x00-\x1f\x7f-\x9f=;"/\\:*?<>|]|[. ]$', "_", name) or "_"
+
+
+def fold_id(name: str) -> str:
+    """Return what remains of an ID as a folder on a file system that ignores case."""
+    return clean_id(name).casefold()
+
+
+def fold_name(name: str) -> str:
+    """Return a name's letters and digits, which both platforms keep in their file names."""
+    return re.sub(r"[\W_]", "", name.casefold())
+
+
+def group_by(items: Iterable[_T], key: Callable[[_T], str]) -> dict[str, list[_T]]:
+    """Group items that need not be sorted."""
+    groups: dict[str, list[_T]] = {}
+    for item in items:
+        groups.setdefault(key(item), []).append(item)
+    return groups

@@ -1,0 +1,11 @@
+import pytest
+
+from kvcore.classroom import runners
+from tests.support import fake_grader
+
+
+@pytest.fixture
+def fake_runner(tmp_path, monkeypatch):
+    """Work in an empty folder, and score notebooks without a kernel."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(runners, "open_runner", fake_grader.open_runner)

@@ -1,0 +1,317 @@
+"""The store of results, the files that are generated from it, and the import of older tables."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from kvcore.classroom import runners
+from kvcore.classroom.results import GradingStage, LessonResult
+from kvcore.classroom.tables import format_status
+from kvcore.cli.app import app
+from kvcore.lessons import find_lesson
+from tests.support import fake_grader
+from tests.support.fake_grader import (
+    BLANK,
+    HALF,
+    KILLED,
+    NAME,
+    WORK,
+    build_notebook,
+    grade,
+    pack,
+    read_files,
+    read_table,
+    refuse,
+    write,
+)
+from tests.support.require import ROOT
+
+pytestmark = pytest.mark.usefixtures("fake_runner")
+
+FEEDBACK = Path("feedback/ada", NAME)
+EARLIER = """student,03a,b1a,b1b,total,possible,status,platform_number,oral
+0012,0.667,1,0,1.667,3,unreadable (a.pdf); b1: timeout,,A
+li,0,0,0,0,3,03: missing; b1: unedited,#1,
+li,1,1,1,2.5,3,ok,#2,B
+"""
+RESAVED = """\ufeffLab 1;;;;;;;;\r
+Student;03a;b1a;b1b;total;possible;status;platform_number;oral\r
+0012;0,667;1;0;1,667;3;"unreadable (a.pdf); b1: timeout";;A\r
+;;;;;;;;\r
+li;0;0;0;0;3;"03: missing; b1: unedited";#1;\r
+li;1;1;1;2,5;3;ok;#2;B\r
+"""
+
+
+def test_lessons_are_added_week_by_week():
+    write({"ada.zip": WORK})
+    write({f"bob/{find_lesson('03').name}": build_notebook(scores={"03a": 2 / 3})}, "week2")
+    grade()
+    assert app(["grade", "week2"]) == app(["grade", "week2", "--lesson=03"]) == 0
+    assert Path("grades.csv").read_text("utf-8").splitlines() == [
+        "student,03a,b1a,b1b,total,possible,status",
+        "ada,0,1,1,2,3,03: missing",
+        "bob,0.667,0,0,0.667,3,b1: missing",
+    ]
+
+
+def test_older_work_replaces_a_result_only_for_a_stated_student(capsys):
+    write({"class/ada.zip": HALF, "late/ada.zip": WORK}, ".")
+    grade()
+    assert grade("late") == grade() == [("ada", "2", "ok")]
+    messages = capsys.readouterr().err
+    assert "b1b: 0 -> 1" in messages
+    assert "kept the earlier result, because it is for later work" in messages
+    assert grade("class", "--student=ada") == grade("late") == [("ada", "1", "ok")]
+    assert "b1b: 1 -> 0" in capsys.readouterr().err
+
+
+def test_canvass_file_ids_tell_which_work_is_later():
+    for folder, content in (("6", WORK), ("5", HALF), ("7", HALF), ("8", WORK)):
+        write({f"ada_1_{folder}_a.zip": content}, folder)
+    assert [grade(folder, "--from=canvas")[0][1] for folder in "65786"] == list("22122")
+
+
+@pytest.mark.parametrize(
+    ("files", "exit_code"),
+    [
+        ({"a.txt": ""}, 0),
+        ({NAME: BLANK}, 0),
+        ({NAME: build_notebook(problems=["no answers"])}, 0),
+        ({NAME: build_notebook(has_failed=True)}, 1),
+        ({NAME: build_notebook(problems=["b1a inconclusive"])}, 1),
+    ],
+)
+def test_absent_work_and_failures_replace_nothing(capsys, files, exit_code):
+    write({"class/ada.zip": WORK, "late/ada.zip": pack(files), "late/bob.zip": WORK}, ".")
+    grade("class", "--feedback=feedback")
+    feedback = FEEDBACK.read_bytes()
+    assert app(["grade", "late", "--lesson=b1", "--feedback=feedback"]) == exit_code
+    assert read_table("total", "status") == [("2", "ok")] * 2
+    assert "b1: kept the earlier result" in capsys.readouterr().err
+    assert FEEDBACK.read_bytes() == feedback
+
+
+def test_failure_of_docker_replaces_nothing(monkeypatch):
+    def fail(job):
+        raise runners.RunnerError("Docker has failed")
+
+    write({"ada.zip": WORK})
+    grade()
+    write({"ada.zip": HALF, "bob.zip": WORK})
+    monkeypatch.setattr(fake_grader, "run_job", fail)
+    assert app(["grade", "class", "--lesson=b1"]) == 1
+    assert read_table("total", "status") == [("2", "ok"), ("0", "b1: pending")]
+
+
+def test_names_the_results_of_other_checks(monkeypatch, capsys):
+    write({"ada.zip": WORK, "bob.zip": WORK})
+    grade()
+    monkeypatch.setattr("kvcore.classroom.grading.hash_checks", lambda: "other")
+    grade("class", "--student=ada")
+    assert "may change their scores: bob." in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("options", "status"), [([], "13: no student ID"), (["--shared-builds"], "ok")]
+)
+def test_flags_shared_and_missing_ids_in_lesson_13(options, status):
+    for name, build_id in zip("abcd", ["x", "X", "y", ""], strict=True):
+        write({f"{name}/{find_lesson('13').name}": build_notebook(build_id=build_id)})
+    assert app(["grade", "class", "--lesson=13", *options]) == 0
+    assert read_table("status") == [*[("13: shared ID (x)",)] * 2, ("ok",), (status,)]
+
+
+@pytest.mark.parametrize("file", ["grades.csv", "grades.xlsx", FEEDBACK])
+def test_never_overwrites_an_edited_file(capsys, monkeypatch, file):
+    write({"ada.zip": WORK})
+    grade("class", "--feedback=feedback")
+    edited = Path(file).read_bytes().replace(b"Points: 2", b"Points: 3") + b"\n"
+    write({file: edited}, ".")
+    assert str(file) in refuse(capsys, "class", "--feedback=feedback")
+
+    Path(file).unlink()
+    run = fake_grader.run_job
+    monkeypatch.setattr(fake_grader, "run_job", lambda job: write({file: edited}, ".") or run(job))
+    assert app(["grade", "class", "--lesson=b1", "--feedback=feedback"]) == 1
+    assert Path(file).read_bytes() == edited
+
+
+def test_feedback_may_be_viewed_and_an_earlier_releases_is_backed_up():
+    earlier = json.dumps({"cells": [], "metadata": {}})
+    write({FEEDBACK: earlier, "class/ada.zip": WORK}, ".")
+    grade("class", "--feedback=feedback")
+    viewed = json.loads(FEEDBACK.read_bytes())
+    viewed["metadata"]["kernelspec"] = {}
+    write({FEEDBACK: json.dumps(viewed), "class/ada.zip": HALF}, ".")
+    grade("class", "--feedback=feedback", "--output=-")
+    assert "Points: 1 of 2" in FEEDBACK.read_text("utf-8")
+    assert [path.read_text("utf-8") for path in Path().rglob("*.old-*")] == [earlier]
+
+
+@pytest.mark.skipif(os.name == "nt", reason="files inherit their folder's permissions")
+def test_only_the_owner_can_read_the_results():
+    write({"grades.csv": EARLIER, "class/ada.zip": WORK}, ".")
+    grade("class", "--feedback=feedback")
+    written = [*Path().glob("grades*"), Path("feedback"), *Path("feedback").rglob("*")]
+    assert [path.stat().st_mode & 0o077 for path in written] == [0] * 7
+
+
+def test_standard_output_equals_the_table_and_stores_nothing(capsys):
+    write({"ada.zip": WORK, "bob.zip": HALF})
+    before = read_files()
+    assert app(["grade", "class", "--lesson=b1", "--output=-"]) == 0
+    assert read_files() == before
+    grade("class", "--jobs=2")
+    assert capsys.readouterr().out == Path("grades.csv").read_text("utf-8")
+
+
+def test_status_fits_in_a_cell():
+    result = LessonResult(GradingStage.GRADED, {}, [f"{n:0200}" for n in range(700)])
+    assert len(format_status({"b1": result}, ["b1"])) == 30_000
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["."],
+        ["class", "--output=class"],
+        ["class", "--output=grades.xlsx"],
+        ["class", "--output=class/ada.zip"],
+        ["class", "--output=notes.csv"],
+        ["class", "--roster=grades.csv"],
+        ["class", "--assignment=1"],
+        ["class/ada.zip"],
+        ["grades.csv"],
+        ["class", "--feedback=class/feedback"],
+    ],
+)
+def test_invalid_arguments_change_nothing(capsys, arguments):
+    write({"grades.csv": EARLIER, "notes.csv": "a,b", "class/ada.zip": WORK}, ".")
+    assert refuse(capsys, *arguments).startswith("kvcore grade: ")
+
+
+def test_damaged_store_is_left_alone(capsys):
+    write({"grades.sqlite": "x" * 1000, "class/ada.zip": WORK}, ".")
+    assert "Cannot use the results in" in refuse(capsys)
+
+
+@pytest.mark.parametrize("earlier", [EARLIER, RESAVED], ids=["unchanged", "resaved"])
+def test_imports_the_table_of_an_earlier_release_once(capsys, earlier):
+    write({"grades.csv": earlier, "late/li_1_5_a.zip": WORK}, ".")
+    assert app(["grade"]) == 0
+    expected = [line.rpartition(",")[0] for line in EARLIER.replace("2.5", "3").splitlines()]
+    assert Path("grades.csv").read_text("utf-8").splitlines() == expected
+    messages = capsys.readouterr().err
+    assert "stay only there: oral" in messages
+    assert "The edited total of li #2" in messages
+    assert [total for _, total, _ in grade("late", "--from=canvas")] == ["1.667", "2", "3"]
+    assert [path.read_bytes() for path in Path().glob("*.old-*")] == [earlier.encode()]
+
+
+def test_import_keeps_rows_with_the_same_id():
+    write({"grades.csv": "student,b1a,b1b,total,possible,status\n" + "a,1,0,1,2,ok\n" * 2}, ".")
+    write({"a.zip": WORK})
+    assert grade() == [("a", "2", "ok"), ("copy 2 of a", "1", "ok")]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "cause"),
+    [
+        ("0.667", "667", "0012: 03a is '667'"),
+        ("0012", "2.0270E+17", "the ID '2.0270E+17'"),
+        ("#2", "2", "the ID 'li 2'"),
+        ("0012", "12", "dropped the leading zeros"),
+    ],
+)
+def test_damaged_table_is_not_imported(capsys, old, new, cause):
+    write({"grades.csv": EARLIER.replace(old, new), "class/0012.zip": WORK}, ".")
+    assert cause in refuse(capsys)
+
+
+def test_student_option_restores_leading_zeros():
+    write({"grades.csv": EARLIER.replace("0012", "12"), "class/0012.zip": WORK}, ".")
+    assert [row[:2] for row in grade("class", "--student=0012")][:2] == [
+        ("0012", "2.667"),
+        ("li", "0"),
+    ]
+
+
+def start_grader(*arguments, die_at=0):
+    command = [sys.executable, "-m", fake_grader.__name__, str(die_at), *arguments]
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "course")])}
+    return subprocess.run(command, env=environment, capture_output=True, check=False)
+
+
+@pytest.mark.slow
+def test_concurrent_graders_keep_each_others_results():
+    write({"grades.csv": EARLIER}, ".")
+    for folder in "abc":
+        write({f"{folder}{n}.zip": WORK for n in range(30)}, folder)
+    with ThreadPoolExecutor() as pool:
+        assert (
+            list(pool.map(lambda it: start_grader(it, "--lesson=b1").returncode, "abc")) == [0] * 3
+        )
+    assert read_table("b1b").count(("1",)) == 91
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.repeat) for seed in range(1, 20))]
+)
+def test_random_gradings_and_kills_match_a_model(seed):
+    """The model holds each student's works in a lesson, of which the last one counts."""
+    random, model, downloads = Random(seed), {}, []
+    for step in range(24):
+        if not downloads or random.random() < 0.5:
+            lesson, works = random.choice(["00", "03"]), {}
+            for name in random.sample("abcde", random.randint(2, 4)):
+                works[name] = random.choice([None, "failed", *[random.randint(1, 999) / 1000] * 4])
+                report = (
+                    {"has_failed": True}
+                    if works[name] == "failed"
+                    else {"scores": {f"{lesson}a": works[name]}}
+                )
+                file = find_lesson(lesson).name if works[name] else "a.txt"
+                write({f"{step}/{name}/{file}": build_notebook(**report)}, ".")
+            downloads.append((str(step), lesson, works))
+        folder, lesson, works = random.choice([downloads[-1], random.choice(downloads)])
+        stated = random.choice([None, None, None, random.choice(list(works))])
+        arguments = [f"{folder}/{stated}", f"--student={stated}"] if stated else [folder]
+        arguments += [f"--lesson={lesson}", "--feedback=feedback"]
+        finished = list(works)  # a student whom a killed grader has not reported may have either
+        if random.random() < 0.4:
+            run = start_grader(*arguments, die_at=random.randint(1, 80))
+            assert run.returncode == KILLED or b"The grades are in" in run.stderr
+            finished = re.findall(r"(?m)^(\w): ", run.stderr.decode())
+            assert app(["grade"]) == 0 or not Path("grades.sqlite").exists()
+        else:
+            failures = [name for name in works if works[name] == "failed"]
+            assert app(["grade", *arguments]) == (stated in failures if stated else bool(failures))
+
+        scores = read_scores()
+        for name, work in [(stated, works[stated])] if stated else works.items():
+            history = model.setdefault((name, lesson), [])
+            is_stored = scores.get((name, lesson)) == work or name in finished
+            if isinstance(work, float) and (stated or work not in history) and is_stored:
+                history.append(work)
+        assert scores == {key: history[-1] for key, history in model.items() if history}
+
+
+def read_scores():
+    if not Path("grades.csv").exists():
+        return {}
+    header, *rows = (line.split(",") for line in Path("grades.csv").read_text("utf-8").splitlines())
+    return {
+        (row[0], key[:2]): float(cell)
+        for row in rows
+        for key, cell in zip(header, row, strict=True)
+        if key in ("00a", "03a") and float(cell)
+    }

@@ -1,0 +1,105 @@
+"""Run `kvcore grade` on notebooks that state their own reports.
+
+As a program, it takes a number and the command's arguments, and dies at that many calls that store
+something, as if it were killed.
+"""
+
+import csv
+import io
+import json
+import os
+import sys
+import zipfile
+from contextlib import nullcontext
+from itertools import count
+from pathlib import Path
+
+import msgspec
+
+from kvcore.classroom import runners
+from kvcore.classroom.jobs import GradingReport
+from kvcore.cli.app import app
+from kvcore.lessons import find_lesson
+
+KILLED = 9
+STORING_CALLS = ("execute", "write", "replace", "unlink")
+NAME = "build_1_store.ipynb"
+BLANK = find_lesson("b1").read_bytes()
+SOLVED = json.dumps({"cells": [{"cell_type": "code", "source": ["from mine import Store"]}]})
+DRAFT = SOLVED.replace("mine", "draft")
+
+
+def build_notebook(**report):
+    return json.dumps({"cells": [{"cell_type": "code", "source": json.dumps(report)}]})
+
+
+def run_job(job):
+    source = job.submitted.cells[0].source
+    if source.startswith("{"):
+        return msgspec.json.decode(source, type=GradingReport)
+    is_solved = source == "from mine import Store"
+    return GradingReport({"b1a": is_solved, "b1b": is_solved, "other": 1})
+
+
+def open_runner(*_, **__):
+    return nullcontext(run_job)
+
+
+def pack(files, method=zipfile.ZIP_DEFLATED):
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w", method) as archive:
+        for name, text in files.items():
+            archive.writestr(zipfile.ZipInfo(name), text, method)
+    return content.getvalue()
+
+
+WORK = pack({NAME: SOLVED, "progress.json": "{}"})
+HALF = pack({NAME: build_notebook(scores={"b1a": 1})})
+
+
+def write(files, folder="class"):
+    for name, content in files.items():
+        path = Path(folder, name)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content.encode() if isinstance(content, str) else content)
+
+
+def read_table(*columns):
+    with open("grades.csv", encoding="utf-8") as file:
+        return [tuple(row[column] for column in columns) for row in csv.DictReader(file)]
+
+
+def grade(path="class", *options):
+    assert app(["grade", path, "--lesson=b1", *options]) == 0
+    return read_table("student", "total", "status")
+
+
+def read_files():
+    return {path: path.read_bytes() for path in Path().rglob("*") if path.is_file()}
+
+
+def refuse(capsys, path="class", *options):
+    """Return the message of a run that must stop without changing any file."""
+    before = read_files()
+    capsys.readouterr()
+    assert app(["grade", path, "--lesson=b1", *options]) == 1
+    assert read_files() == before
+    return capsys.readouterr().err
+
+
+if __name__ == "__main__":
+    calls = count(1)
+
+    def die_on_schedule(_frame, event, function):
+        if event != "c_call" or isinstance(
+            function.__self__, str | bytes | io.BytesIO | io.StringIO
+        ):
+            return
+        if function.__name__ in STORING_CALLS and next(calls) == int(sys.argv[1]):
+            os._exit(KILLED)
+
+    runners.open_runner = open_runner
+    import kvcore.classroom.grading  # noqa: F401 - or imports would count as calls
+
+    sys.setprofile(die_on_schedule)
+    sys.exit(app(["grade", *sys.argv[2:]]))
