@@ -21,7 +21,7 @@ GENERATED_COLUMN = re.compile(rf"student|[\dbx]\d[a-z]|total|possible|status|{NU
 
 _MAX_TITLE_ROWS = 20
 _ASSIGNMENT = re.compile(r"(.*) \((\d+)\)")
-_PARTICIPANT = re.compile(r"(\D+?)\s*(\d+)")
+_PARTICIPANT = re.compile(r"(\D+)(\d+)")
 _MOODLE_HEADINGS = ("identifier", "full name", "grade", "maximum grade", "last modified (grade)")
 
 
@@ -153,11 +153,12 @@ def _read_moodle(file: Path, header: list[str], body: list[list[str]]) -> Roster
     if min(maximum, modified) < 0 or not all(participants):
         raise GradingError(
             f'{file} needs identifiers like "Participant 71", a maximum grade in points, and the '
-            "date of each grade. Use Moodle's worksheet as you downloaded it."
+            "date of each grade. Use Moodle's worksheet as you downloaded it.",
+            (" | ".join(row)[:200] for row in body if not _PARTICIPANT.fullmatch(row[identifier])),
         )
     rows, prefix = [], ""
     for row, participant in zip(body, filter(None, participants), strict=True):
-        prefix, number = participant.groups()
+        prefix, number = participant[1].strip(), participant[2]
         student = Student(row[name] if name >= 0 else prefix, f"#{number}", MOODLE)
         rows.append(RosterRow(student, [row[identifier], row[modified], row[grade]]))
     points = _parse_maximum(file, body[0][maximum], f'The column "{header[maximum]}"')

@@ -14,7 +14,8 @@ from kvcore.classroom.students import GradingError, normalize_name
 TableRow: TypeAlias = Sequence[str | float]
 
 _MAX_BYTES = 20_000_000
-_SAMPLE_LINES, _SAMPLE_CHARACTERS = 20, 10_000
+_SAMPLE_LINES, _SAMPLE_CHARACTERS = 50, 10_000
+_SEPARATORS = re.compile(r"[,;\t].")  # titles, and Excel's `sep=;`, would mislead the sniffer
 _MAX_COLUMN_WIDTH = 60
 # Three decimals could be a group of thousands, and a leading zero marks an ID.
 _NUMBER = re.compile(r"-?(0([.,]\d+)?|[1-9]\d{0,8}([.,](?!\d{3}$)\d+)?)")
@@ -40,7 +41,7 @@ def read_csv(file: Path) -> list[list[str]]:
         raise GradingError(f"{file} {cause}. {advice}") from None
     delimiter = ","  # a single column has none to find
     with suppress(csv.Error):
-        lines = islice((line for line in io.StringIO(text) if line.strip()), _SAMPLE_LINES)
+        lines = islice(filter(_SEPARATORS.search, io.StringIO(text)), _SAMPLE_LINES)
         delimiter = csv.Sniffer().sniff("".join(lines)[:_SAMPLE_CHARACTERS], ",;\t").delimiter
     reader = csv.reader(io.StringIO(text), delimiter=delimiter, skipinitialspace=True, strict=True)
     try:
