@@ -1,6 +1,5 @@
 """`kvcore grade` with real kernels."""
 
-import json
 import pickle
 import shutil
 import subprocess
@@ -224,7 +223,7 @@ def test_answer_counts_on_the_builds_that_the_student_tested(student, monkeypatc
 
 
 @pytest.mark.slow
-def test_kernel_that_cannot_be_prepared_gives_no_final_report():
+def test_kernel_that_cannot_be_prepared_gives_no_report():
     script = (
         "import pathlib, pickle, sys; from kvcore.classroom import autograde as a\n"
         "a._SCORING = 'x'; a.NotebookGrading(pickle.load(sys.stdin.buffer)).run(pathlib.Path.cwd())"
@@ -234,4 +233,4 @@ def test_kernel_that_cannot_be_prepared_gives_no_final_report():
         [sys.executable, "-c", script], input=job, capture_output=True, check=False
     )
     assert b"could not be prepared: NameError" in done.stderr
-    assert [json.loads(line)["is_final"] for line in done.stdout.splitlines()] == [False]
+    assert done.stdout == b""

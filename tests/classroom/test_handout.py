@@ -194,7 +194,7 @@ def test_names_the_files_that_a_trial_run_left_in_it(course, handout):
 
 def test_gitignore_covers_grades_but_not_similar_names(handout):
     patterns = read(handout)[".gitignore"].split()
-    names = ["grades.csv", ".grades.csv.lock", "upgrades.csv"]
+    names = ["grades.csv", "grades.sqlite", "upgrades.csv"]
     assert [name for name in names if any(fnmatch(name, it) for it in patterns)] == names[:2]
 
 

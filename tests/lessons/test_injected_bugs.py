@@ -77,6 +77,8 @@ def test_answer_must_state_the_student_id_except_in_older_notebooks(monkeypatch)
     builds.require_student_id()
     assert 'required  "student": "ada"' in grade("13c", (answer,)).text
     assert grade("13c", (answer | {"student": "Ada"},))
+    monkeypatch.setenv("KVCOURSE_STUDENT", "1234")
+    assert grade("13c", (load_solution("13c")[0] | {"student": 1234},))
 
 
 def test_few_students_share_their_correct_builds(monkeypatch):

@@ -99,10 +99,10 @@ def check_student_id(answer: Mapping[str, object]) -> None:
     """Raise `Rejected` unless an answer states the ID that selects this kernel's builds."""
     student = _read_student_id()
     stated = answer.get("student", "" if _is_id_required else student)
-    if isinstance(stated, str) and stated.strip().casefold() == student:
+    if isinstance(stated, str | int) and str(stated).strip().casefold() == student:
         return
     required = f'"student": "{student}"'
-    if stated and isinstance(stated, str):
+    if stated and isinstance(stated, str | int):
         required += f". If you tested the builds of {stated}, run %env KVCOURSE_STUDENT={stated}"
     builds = f'of the student ID "{student}"' if student else "for no student ID"
     observed = f"student: {short_repr(stated)}, but this kernel runs the builds {builds}"
