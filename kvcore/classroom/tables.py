@@ -63,13 +63,10 @@ def build_table(
         shared = [f"13: shared ID ({it})" for it in _list_build_ids(own) if holders[it] > 1]
         status = format_status(own, lessons, shared) if student in results else "absent"
         cells = own_cells.get(student, [""] * len(own_columns))
-        table.append(
-            [
-                *(clean_id(student.name), *points, round(sum(points), 3), len(points), status),
-                *[student.number] * has_numbers,
-                *(cell if (value := parse_number(cell)) is None else value for cell in cells),
-            ]
-        )
+        row: TableRow = [clean_id(student.name), *points, round(sum(points), 3), len(points)]
+        row += [status, student.number] if has_numbers else [status]
+        row += [cell if (value := parse_number(cell)) is None else value for cell in cells]
+        table.append(row)
     return table
 
 

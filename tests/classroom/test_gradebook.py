@@ -68,7 +68,7 @@ def test_older_work_replaces_a_result_only_for_a_stated_student(capsys):
     assert grade("late") == grade() == [("ada", "2", "ok")]
     messages = capsys.readouterr().err
     assert "b1b: 0 -> 1" in messages
-    assert "kept the earlier result, because it is for later work" in messages
+    assert "kept the earlier result, because this work has been superseded" in messages
     assert grade("class", "--student=ada") == grade("late") == [("ada", "1", "ok")]
     assert "b1b: 1 -> 0" in capsys.readouterr().err
 

@@ -31,7 +31,7 @@ Participant 71,Jo O'Neil_Li,Submitted,2.50,2.50,Yes,"1 May 2027, 9:00 AM","2 May
 Participant 72,Al Roe,No submission,2.50,2.50,Yes,-,-,
 """
 GERMAN = """ID;Vollständiger Name;Status;Bewertung;Bestwertung;Bewertung kann geändert werden;\
-Zuletzt geändert (Abgabe);Zuletzt geändert (Bewertung);Feedback als Kommentar
+Zuletzt geändert (Abgabe);Zuletzt geändert (Bewertung);Feedbackkommentar
 Teilnehmer/in71;Jo O'Neil_Li;Abgegeben;2,50;2,50;Ja;1. Mai 2027, 09:00;2. Mai 2027, 09:00;Gut
 Teilnehmer/in72;Al Roe;Keine Abgabe;2,50;2,50;Ja;-;-;
 """
