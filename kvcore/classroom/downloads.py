@@ -211,11 +211,9 @@ def _get_id(file: SubmittedFile) -> str:
 
 def _has_lesson(files: list[SubmittedFile]) -> bool:
     """Return whether a lesson is among the entries, or a copy such as `NAME-Copy1.ipynb`."""
-    stems = tuple(lesson.stem for lesson in lessons())
-    return any(
-        len(it.path.parts) == 1 and it.path.suffix == ".ipynb" and it.path.name.startswith(stems)
-        for it in files
-    )
+    stems = tuple(lesson.stem.lower() for lesson in lessons())
+    names = (file.path.name.lower() for file in files if len(file.path.parts) == 1)
+    return any(name.startswith(stems) and name.endswith(".ipynb") for name in names)
 
 
 def _has_work(files: list[SubmittedFile]) -> bool:

@@ -49,6 +49,7 @@ class GradingOptions(FrozenStruct):
     roster: Path | None
     assignment: str | None
     student: str | None
+    forget: str | None
     output: Path | None
     feedback: Path | None
     extra_seeds: list[int]
@@ -89,6 +90,8 @@ def grade_download(options: GradingOptions) -> None:
             )
             run = stack.enter_context(runner)
         handins = book.enroll(handins)
+        if options.forget:
+            book.forget(normalize_name(options.forget))
         try:
             failed = _grade_all(handins, options, run, book) if run else []
         finally:
@@ -112,6 +115,8 @@ def _check_paths(options: GradingOptions, files: GradeFiles) -> None:
         raise GradingError(f"The grader writes {options.roster}, so use a copy as the roster.")
     if options.assignment and not options.roster:
         raise GradingError("--assignment needs Canvas's gradebook as --roster.")
+    if options.forget and options.submissions:
+        raise GradingError("--forget only removes results. Pass it without SUBMISSIONS.")
     if options.submissions is None:
         if options.student or options.feedback or not (files.store.exists() or files.csv.exists()):
             raise GradingError("Pass the SUBMISSIONS to grade.")

@@ -19,7 +19,17 @@ from kvcore.classroom.students import (
     group_by,
 )
 
-_ONE_ASSIGNMENT = "Moodle's numbers hold for one assignment, so give each its own --output."
+_ONE_ASSIGNMENT = "Moodle's numbers hold for one assignment, so each needs its own {}."
+
+
+def find_student(wanted: str, students: list[Student]) -> Student | None:
+    """Return the student with this name or number. Raise `GradingError` if there are several."""
+    called = [it for it in dict.fromkeys(students) if it.is_called(wanted)]
+    called = [it for it in called if it.key == f"name:{wanted}"] or called
+    if len(called) > 1:
+        labels = (f"'{it.label}'" for it in called)
+        raise GradingError(f"Several students are called {wanted}. Pass one of these:", labels)
+    return called[0] if called else None
 
 
 def resolve_student(
@@ -31,21 +41,20 @@ def resolve_student(
         The work with its student, and the stored student who is the same under another key.
 
     Raises:
-        GradingError: `wanted` means several students, or is an unknown number.
+        GradingError: `wanted` means several students, or none of those in a roster.
     """
     student = handin.student
     if student.source == NAMES:
         listed = [row.student for roster in rosters for row in assign_rows(roster, known)]
-        called = [it for it in dict.fromkeys([*known, *listed]) if it.is_called(wanted)]
-        called = [it for it in called if it.key == f"name:{wanted}"] or called
-        if len(called) > 1:
-            labels = (f"'{it.label}'" for it in called)
-            raise GradingError(f"Several students are called {wanted}. Pass one of these:", labels)
-        if not called and re.fullmatch(r"#\d+", wanted):
-            raise GradingError(f"No student has the number {wanted} yet. Pass a --roster.")
-        if called and called[0].number:
-            return replace(handin, student=called[0]), None
-        student = Student(wanted)
+        called = find_student(wanted, [*known, *listed])
+        if not called and (rosters or re.fullmatch(r"#\d+", wanted)):
+            raise GradingError(
+                f"No student is called {wanted}. Pass the ID or the number that the table shows, "
+                "or a --roster that lists the student."
+            )
+        # An earlier release may have stored another form of the name.
+        is_settled = called and (called.number or called.source != IMPORTED or called in listed)
+        student = called if called and is_settled else Student(wanted)
     if any(student.key == other.key for other in known):
         return replace(handin, student=student), None
     # Calling a platform's student by a name, rather than by number, claims that name's row.
@@ -87,6 +96,7 @@ def check_identities(
             * (ANONYMOUS_CANVAS in platforms)
         )
     cases = [*_compare_handins(handins), *_compare_with_roster(handins, known, roster)]
+    cases = cases or list(_find_lost_zeros(known, roster))
     if not is_stated:
         cases += _compare_with_stored(handins, known)
     if platforms == [MOODLE] and (roster or not is_stated):
@@ -123,6 +133,7 @@ def _compare_with_roster(
     rows = dict(zip(assigned, roster.rows, strict=True))
     similar = {fold_id(row.student.name.lstrip("0")): row.student for row in roster.rows}
     groups = " Grade groups without --roster." * (roster.source != NAMES)
+    earlier = {student.key for student in known}
     for handin in handins:
         student = handin.student
         row, other = rows.get(student.key), similar.get(fold_id(student.name.lstrip("0")))
@@ -132,15 +143,25 @@ def _compare_with_roster(
             advice = f"If the name has changed, download both files again.{groups}"
             yield f"{handin.entry}: the roster has {row.student.label}. {advice}"
         elif other and other.number:
-            advice = _ONE_ASSIGNMENT if roster.source == MOODLE else "Check the number."
+            is_moodle = roster.source == MOODLE
+            advice = _ONE_ASSIGNMENT.format("worksheet") if is_moodle else "Check the number."
             yield f"{handin.entry}: the roster has only {other.label}. {advice}"
         elif other and other.name == student.name:
             yield f"{handin.entry}: namesakes need a column {NUMBER_COLUMN} in the roster."
         elif other:
             cause = "leading zeros, which spreadsheets drop" if other.name.isdigit() else "spelling"
             yield f"{handin.entry}: the roster has {other.name}, which differs in {cause}."
-        else:
+        elif student.key not in earlier:  # the others have dropped the course
             yield f"{handin.entry}: not in the roster. Add the student, or move it out.{groups}"
+
+
+def _find_lost_zeros(known: list[Student], roster: Roster | None) -> Iterator[str]:
+    listed = {row.student.key for row in roster.rows} if roster else set()
+    unknown = listed - {student.key for student in known}
+    for student in known:
+        shorter = Student(student.name.lstrip("0"))
+        if student.key not in listed and student.name.startswith("0") and shorter.key in unknown:
+            yield f"{student.name}: the roster has {shorter.name}. Restore its leading zeros."
 
 
 def _compare_with_stored(handins: list[Handin], known: list[Student]) -> Iterator[str]:
@@ -157,11 +178,13 @@ def _compare_with_stored(handins: list[Handin], known: list[Student]) -> Iterato
         if not new.number and not other and fold_id(new.name) in by_name:
             other = by_name[fold_id(new.name)][0]
         if other:
-            same = other.label if other.number else new.name
+            same = f"grade it once with --student '{other.label if other.number else new.name}'"
+            if other.source == NAMES and not new.number:
+                same = f"rename it to {other.name}"
             otherwise = f"with --student '{new.number}'" if new.number else "under another name"
             yield (
-                f"{handin.entry}: is this the earlier student {other.label}? If so, grade it once "
-                f"with --student '{same}', and otherwise {otherwise}."
+                f"{handin.entry}: is this the earlier student {other.label}? If so, {same}. "
+                f"Otherwise, grade it {otherwise}."
             )
         elif shorter and _drop_zeros(new.name, shorter) == shorter.name:
             yield (
@@ -179,7 +202,8 @@ def _find_other_assignment(
     current = {it.number: it for it in (*listed, *(h.student for h in handins)) if it.number}
     gone = {it.name: it for it in stored.values() if it.number not in current}
     namesakes = group_by(stored.values(), lambda student: student.name)
-    advice = f"{_ONE_ASSIGNMENT} If this is the same one, pass its worksheet as --roster."
+    advice = _ONE_ASSIGNMENT.format("--output")
+    advice += " If this is the same one, pass its worksheet as --roster."
     for new in current.values():
         old = stored.get(new.number)
         if not old and new.name in gone and not (listed and stored.keys() & current.keys()):

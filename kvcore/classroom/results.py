@@ -45,6 +45,7 @@ class LessonResult(FrozenStruct):
         work: The hash of the graded code.
         superseded: The hashes of the student's earlier work.
         version: The highest file ID from Canvas so far.
+        feedback: The path of the latest feedback, as bytes because it need not be Unicode.
     """
 
     stage: GradingStage
@@ -56,6 +57,7 @@ class LessonResult(FrozenStruct):
     work: str = ""
     superseded: tuple[str, ...] = ()
     version: int = 0
+    feedback: bytes = b""
 
     def supersedes(self, work: str, version: int) -> bool:
         """Return whether this result is for later work than that with this hash and file ID."""
@@ -113,6 +115,14 @@ class LockedStore:
         """Add or replace a result."""
         values = (student.key, lesson, msgspec.json.encode(result))
         self._connection.execute("REPLACE INTO results VALUES (?, ?, ?)", values)
+
+    def remove_results(self, student: Student, lessons: list[str]) -> None:
+        """Remove some of a student's results. The student goes with the last one."""
+        execute = self._connection.execute
+        for lesson in lessons:
+            execute("DELETE FROM results WHERE student = ? AND lesson = ?", (student.key, lesson))
+        if not self.read_results(student):
+            execute("DELETE FROM students WHERE key = ?", (student.key,))
 
     def list_rosters(self) -> list[Roster]:
         """Return the latest sheet of a platform, and then the instructor's latest list."""

@@ -51,27 +51,42 @@ def build_table(
             own_columns, own_cells = roster.columns, listed
     has_numbers = any(student.number for student in students)
     lessons = list(dict.fromkeys(key[:2] for key in exercises))
-    holders = Counter(build_id for own in results.values() for build_id in _list_build_ids(own))
+    statuses = _format_statuses(results, lessons)
 
     numbers = [NUMBER_COLUMN] * has_numbers
     table: list[TableRow] = [
         ["student", *exercises, "total", "possible", "status", *numbers, *own_columns]
     ]
     for student in sorted(students, key=lambda it: (it.name.casefold(), it.key)):
-        own = results.get(student, {})
-        points = _list_points(own, exercises)
-        shared = [f"13: shared ID ({it})" for it in _list_build_ids(own) if holders[it] > 1]
-        status = format_status(own, lessons, shared) if student in results else "absent"
+        points = _list_points(results.get(student, {}), exercises)
+        status = statuses.get(student, "absent")
         cells = own_cells.get(student, [""] * len(own_columns))
-        row: TableRow = [clean_id(student.name), *points, round(sum(points), 3), len(points)]
+        row: list[str | float] = [
+            clean_id(student.name),
+            *points,
+            round(sum(points), 3),
+            len(points),
+        ]
         row += [status, student.number] if has_numbers else [status]
         row += [cell if (value := parse_number(cell)) is None else value for cell in cells]
         table.append(row)
     return table
 
 
-def _list_build_ids(own: dict[str, LessonResult]) -> set[str]:
-    return {result.build_id.strip().casefold() for result in own.values() if result.build_id}
+def _format_statuses(results: ClassResults, lessons: list[str]) -> dict[Student, str]:
+    ids = {
+        student: {
+            it.build_id.casefold() for key, it in own.items() if it.build_id and key in lessons
+        }
+        for student, own in results.items()
+    }
+    holders = Counter(build_id for own in ids.values() for build_id in own)
+    return {
+        student: format_status(
+            own, lessons, [f"13: shared ID ({it})" for it in ids[student] if holders[it] > 1]
+        )
+        for student, own in results.items()
+    }
 
 
 def _list_points(own: dict[str, LessonResult], exercises: list[str]) -> list[float]:
@@ -104,10 +119,11 @@ def build_upload(
     Raises:
         GradingError: A result's number is not that of the roster's student, as with a group.
     """
-    lessons = {key[:2] for key in exercises}
+    lessons = list(dict.fromkeys(key[:2] for key in exercises))
+    statuses = _format_statuses(results, lessons)
     by_number = {student.number: student for student in results}
     sheet: list[TableRow] = [roster.columns]
-    changed, excused, unmarked, others = [], [], [], []
+    changed, flagged, excused, unmarked, others = [], [], [], [], []
     for row in roster.rows:
         student = by_number.get(row.student.number, row.student)
         own, (*cells, old) = results.get(student, {}), row.cells
@@ -122,12 +138,14 @@ def build_upload(
             share = sum(_list_points(own, exercises)) / len(exercises)
             mark = min(round(share * roster.maximum, 2), roster.maximum)
             sheet.append([*cells, f"{mark:.15g}".replace(".", roster.decimal_mark)])
+            flagged += [student.label] if statuses[student] != "ok" else []
             if old and parse_number(old) != mark:
                 changed.append(f"{student.label} ({old} -> {mark:g})")
     if others:
         raise GradingError("No sheet to upload was written. Are these groups?", others)
     notes = {
         "It changes these marks": changed,
+        "First review the status of": flagged,
         "It leaves out the excused": excused,
         "It leaves out those whose work was not graded": unmarked,
     }

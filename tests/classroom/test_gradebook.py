@@ -73,6 +73,29 @@ def test_older_work_replaces_a_result_only_for_a_stated_student(capsys):
     assert "b1b: 1 -> 0" in capsys.readouterr().err
 
 
+def test_work_that_was_graded_as_the_wrong_students_can_be_forgotten(capsys):
+    write({"class/ada.zip": pack({NAME: BLANK}), "class/bob.zip": HALF, "mail.zip": WORK}, ".")
+    assert app(["grade", "class", "--lesson=b1", "--lesson=03"]) == 0
+    grade("mail.zip", "--student=ada", "--feedback=feedback")
+    assert "without SUBMISSIONS" in refuse(capsys, "class", "--forget=ada")
+    assert "no such results" in refuse(capsys, "--forget=eve")
+    assert grade("--forget=ada") == [("ada", "0", "b1: missing"), ("bob", "1", "ok")]
+    messages = capsys.readouterr().err
+    assert "b1a: 1 -> none" in messages
+    assert f"{FEEDBACK} is outdated" in messages
+    assert app(["grade", "--forget=ada"]) == 0
+    assert read_table("student", "total") == [("bob", "1")]
+
+
+def test_names_feedback_that_a_regrade_outdates(capsys):
+    write({"class/ada.zip": HALF, "late/ada.zip": WORK}, ".")
+    grade("class", "--feedback=feedback")
+    grade()
+    assert "outdated" not in capsys.readouterr().err
+    grade("late")
+    assert f"{FEEDBACK} is outdated" in capsys.readouterr().err
+
+
 def test_canvass_file_ids_tell_which_work_is_later():
     for folder, content in (("6", WORK), ("5", HALF), ("7", HALF), ("8", WORK)):
         write({f"ada_1_{folder}_a.zip": content}, folder)

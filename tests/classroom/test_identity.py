@@ -154,7 +154,7 @@ def test_mailed_work_needs_a_stated_student(capsys):
     grade("class", "--from=canvas")
     assert "--student 'wu #3'" in refuse(capsys, "mail")
     assert "'li #1'\n  'li #2'" in refuse(capsys, "mail/wu.zip", "--student=li")
-    assert "No student has the number #4" in refuse(capsys, "mail/wu.zip", "--student=#4")
+    assert "No student is called #4" in refuse(capsys, "mail/wu.zip", "--student=#4")
     grade("mail/wu.zip", "--student=wu")
     assert [total for _, total, _ in grade("mail/wu.zip", "--student=#2")] == ["1", "2", "2"]
 
@@ -185,7 +185,7 @@ def test_stops_at_another_moodle_assignment(capsys, second):
     write(moodle("Al_1", "Bo_2"))
     write(second, "second")
     grade()
-    assert "give each its own --output" in refuse(capsys, "second")
+    assert "each needs its own --output" in refuse(capsys, "second")
 
 
 def test_moodles_late_work_may_have_new_students_and_names():

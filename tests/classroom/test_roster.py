@@ -6,7 +6,7 @@ import pytest
 from openpyxl import load_workbook
 
 from kvcore.cli.app import app
-from tests.support.fake_grader import HALF, WORK, grade, read_table, refuse, write
+from tests.support.fake_grader import HALF, SOLVED, WORK, grade, read_table, refuse, write
 
 pytestmark = pytest.mark.usefixtures("fake_runner")
 
@@ -80,15 +80,45 @@ def test_fills_in_canvass_sheet(save, capsys):
     assert "excused: liwei #1003" in capsys.readouterr().err
 
 
-def test_sheet_totals_this_runs_lessons_and_never_goes_stale():
+def test_sheet_totals_this_runs_lessons_and_never_goes_stale(capsys):
     write({"roster.csv": CANVAS}, ".")
     write(CANVAS_WORK)
     grade("class", ROSTER, "--assignment=777", "--lesson=00")
     assert read_upload()[2].endswith(",1.67")
+    assert "First review the status of: oneiljosé #1001, liwei #1002." in capsys.readouterr().err
     assert app(["grade", "--lesson=b1", ROSTER, "--assignment=778"]) == 0
     assert read_upload()[2].endswith(",10")
     grade("class", "--from=canvas")
     assert not Path("grades.upload.csv").exists()
+
+
+def test_sheet_needs_its_lessons_if_there_are_several(capsys):
+    write({"roster.csv": CANVAS, "week2/liwei_1002_9_00_start_here.ipynb": SOLVED}, ".")
+    write(CANVAS_WORK)
+    grade("class", "--from=canvas")
+    assert app(["grade", "week2", "--lesson=00", "--from=canvas"]) == 0
+    assert app(["grade", ROSTER, "--assignment=777"]) == 1
+    assert "as --lesson: 00, b1" in capsys.readouterr().err
+    assert not Path("grades.upload.csv").exists()
+
+
+def test_slips_neither_split_nor_invent_a_student(capsys):
+    write({"roster.csv": OWN + "ada,,2\n", "class/ada.zip": HALF, "class/007.zip": WORK}, ".")
+    write({"mail/Ada.zip": WORK, "resaved.csv": OWN.replace("007", "7")}, ".")
+    grade("class", ROSTER)
+    assert "No student is called aad" in refuse(capsys, "mail", "--student=aad")
+    assert "rename it to ada" in refuse(capsys, "mail")
+    assert "Restore its leading zeros" in refuse(capsys, "--roster=resaved.csv")
+    assert grade("mail", "--student=Ada")[1:] == [("008", "0", "absent"), ("ada", "2", "ok")]
+
+
+def test_student_who_dropped_the_course_is_named_and_left_out_of_the_sheet(capsys):
+    write({"roster.csv": CANVAS.replace("1001", "1009")}, ".")
+    write({"doe_1001_5_a.zip": WORK, "liwei_1002_6_a.zip": WORK})
+    grade("class", "--from=canvas")
+    grade("class", ROSTER, "--assignment=777")
+    assert "Not in Canvas's sheet: doe #1001." in capsys.readouterr().err
+    assert read_upload()[1:] == ['"Li, Wei",1002,A,2.5']
 
 
 @pytest.mark.parametrize(
