@@ -160,7 +160,9 @@ def lock_store(file: Path | None) -> Iterator[LockedStore]:
     if file and not file.exists():
         file.touch(OWNER_ONLY)
     try:
-        connection = sqlite3.connect(file or ":memory:", _LOCK_SECONDS, isolation_level=None)
+        connection = sqlite3.connect(
+            file or ":memory:", timeout=_LOCK_SECONDS, isolation_level=None
+        )
         with closing(connection):
             connection.execute("BEGIN EXCLUSIVE")
             connection.execute("PRAGMA locking_mode = EXCLUSIVE")  # until it is closed
