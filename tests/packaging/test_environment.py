@@ -80,9 +80,10 @@ def test_environment_yml_resolves_on_conda_forge(tmp_path):
     assert done.returncode == 0, done.stderr
 
 
-# The container images have their own /home/kvcore and /opt/kvcore.
+# The container images have their own /home/kvcore and /opt/kvcore. On Linux, Homebrew's prefix
+# is in /home on every machine.
 BANNED = {
-    "a home folder": r"/(home|Users)/(?!kvcore\b)\w+/",
+    "a home folder": r"/(home|Users)/(?!kvcore\b|linuxbrew/\.linuxbrew\b)\w+/",
     "an absolute path to a checkout or a Python": (
         r"[\s\"'=(]/(?!opt/kvcore)[\w./-]+/(\.pyenv|\.cache|site-packages|(kvcore|course|tests)/[\w/]+\.\w)"
     ),
