@@ -194,8 +194,8 @@ def test_names_the_files_that_a_trial_run_left_in_it(course, handout):
 
 def test_gitignore_covers_grades_but_not_similar_names(handout):
     patterns = read(handout)[".gitignore"].split()
-    names = ["grades.csv", "grades.sqlite", "upgrades.csv"]
-    assert [name for name in names if any(fnmatch(name, it) for it in patterns)] == names[:2]
+    names = ["grades.csv", "grades-2.csv", "grades-2.xlsx", "grades-2.sqlite", "upgrades.csv"]
+    assert [name for name in names if any(fnmatch(name, it) for it in patterns)] == names[:-1]
 
 
 def test_converted_line_endings_are_not_an_edit(course, handout):
