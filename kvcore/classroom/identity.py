@@ -204,9 +204,10 @@ def _find_other_assignment(
     namesakes = group_by(stored.values(), lambda student: student.name)
     advice = _ONE_ASSIGNMENT.format("--output")
     advice += " If this is the same one, pass its worksheet as --roster."
+    is_same_worksheet = bool(listed and stored.keys() & current.keys())
     for new in current.values():
         old = stored.get(new.number)
-        if not old and new.name in gone and not (listed and stored.keys() & current.keys()):
+        if not old and new.name in gone and not is_same_worksheet:
             yield f"{new.label}: the earlier results have {gone[new.name].label}. {advice}"
         # A name that many students had is that of anonymous marking, which may have ended.
         elif old and not listed and len(namesakes[old.name]) == 1 and _is_unrelated(old, new):
