@@ -89,7 +89,7 @@ class Download(FrozenStruct):
             )
         return self._split(files)
 
-    def find_student(self, wanted: str) -> Handin:
+    def find_handin(self, wanted: str) -> Handin:
         """Return the work of one student: their part of a class, or else the whole download."""
         files = list_files(self.path, self.excluded)
         for part in map(normalize_name, self.path.parts):  # students choose the inner names

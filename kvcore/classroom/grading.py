@@ -135,7 +135,7 @@ def _list_handins(
     numbers = {row.student.number for row in roster.rows} if roster else set()
     excluded = {file for file in (options.roster, *astuple(files)) if file}
     download = Download(path, source, numbers, excluded, stack)
-    return [download.find_student(options.student)] if options.student else download.list_class()
+    return [download.find_handin(options.student)] if options.student else download.list_class()
 
 
 def _describe_checks() -> str:
@@ -153,8 +153,8 @@ def _grade_all(
             partial(_grade_handin, options=options, run=run), handins
         ):
             book.record(student, results, feedback)
-            lessons = (key for key, it in results.items() if it.stage is GradingStage.FAILED)
-            failed += [f"{student.label}, lesson {lesson}" for lesson in lessons]
+            keys = (key for key, it in results.items() if it.stage is GradingStage.FAILED)
+            failed += [f"{student.label}, lesson {key}" for key in keys]
     return failed
 
 
