@@ -5,11 +5,10 @@ from itertools import count
 from pathlib import Path
 
 from kvcore.classroom.results import GradingStage, LessonResult, LockedStore
-from kvcore.classroom.roster import GENERATED_COLUMN
+from kvcore.classroom.roster import EXERCISE_COLUMN, GENERATED_COLUMN
 from kvcore.classroom.spreadsheets import is_reformatted_id, parse_number, read_csv
 from kvcore.classroom.students import IMPORTED, NUMBER_COLUMN, GradingError, Student, group_by
 
-_EXERCISE = re.compile(r"[\dbx]\d[a-z]")
 _LESSON_PREFIX = re.compile(r"[\dbx]\d: ")
 _REQUIRED = {"student", "total", "possible", "status"}
 
@@ -29,7 +28,7 @@ def import_grades(file: Path, store: LockedStore) -> list[str]:
         )
     header, *body = rows[starts[0] :] if rows else [[]]
     headings = [heading.casefold() for heading in header]
-    exercises = list(dict.fromkeys(filter(_EXERCISE.fullmatch, headings)))
+    exercises = list(dict.fromkeys(filter(EXERCISE_COLUMN.fullmatch, headings)))
     # In reverse, so that the grader's column wins against an added one with the same heading.
     records = [dict(zip(headings[::-1], row[::-1], strict=True)) for row in body if row != header]
     records = [row for row in records if any(row[key] for key in ("student", *exercises))]

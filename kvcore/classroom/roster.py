@@ -16,8 +16,11 @@ from kvcore.classroom.students import (
 )
 from kvcore.structs import FrozenStruct
 
+EXERCISE_COLUMN = re.compile(r"[\dbx]\d[a-z]")
 # A list may be a copy of the grader's own table, whose scores are never read back.
-GENERATED_COLUMN = re.compile(rf"student|[\dbx]\d[a-z]|total|possible|status|{NUMBER_COLUMN}")
+GENERATED_COLUMN = re.compile(
+    rf"student|{EXERCISE_COLUMN.pattern}|total|possible|status|{NUMBER_COLUMN}"
+)
 
 _MAX_TITLE_ROWS = 20
 _ASSIGNMENT = re.compile(r"(.*) \((\d+)\)")
