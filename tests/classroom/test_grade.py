@@ -11,8 +11,7 @@ import nbformat
 import pytest
 
 from kvcore.classroom.jobs import GradingJob
-from kvcore.classroom.runners import open_runner
-from kvcore.classroom.submissions import SubmittedCell, SubmittedLesson, list_lesson_exercises
+from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
 from kvcourse.exercises.lesson13_testing.builds import find_build
@@ -23,6 +22,7 @@ from tests.support.submissions import (
     read_code,
     read_solution,
     read_solved_cells,
+    run_job,
     submit,
 )
 
@@ -45,13 +45,6 @@ class Store:
 @pytest.fixture(autouse=True)
 def _work_in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-
-
-def run_job(lesson, *sources, modules=None, time_limit=600):
-    cells = [SubmittedCell(is_code=True, source=source) for source in sources]
-    job = GradingJob(lesson, SubmittedLesson(cells, modules or {}, [], []), "ada", [], time_limit)
-    with open_runner(None, trust_students=True) as run:
-        return run(job)
 
 
 @pytest.mark.slow
@@ -153,7 +146,7 @@ def test_endless_cell_is_interrupted_and_later_answers_count(monkeypatch):
     # The check outlasts the cell's limit of one second, and passes only in this cell.
     slow = "check('b1b', lambda: wait() or Mine()); del Mine"
     mine = read_solution("b1b").replace("Store", "Mine")
-    report = run_job("b1", *endless, SLOW_START, mine, slow, time_limit=5)
+    report = run_job(*endless, SLOW_START, mine, slow, time_limit=5)
     assert (report.scores["b1b"], report.problems) == (1, {"cell interrupted"})
     assert list(report.errors) == [0, 1]
 
@@ -183,7 +176,6 @@ def test_what_passes_in_the_notebook_gets_its_point():
     # The answer needs a helper below it, and the kernel exits right after the answer passes.
     habits = ["%doctest_mode", "%xmode Minimal", "%precision 0", "%reset -f", "%debug"]
     report = run_job(
-        "b1",
         "import io, sys; sys.stdout = io.StringIO(); get_ipython().ast_node_interactivity = 'none'",
         *habits,
         "from kvcore.lab.checks.exercise import check as verify",
@@ -213,11 +205,11 @@ def test_answer_counts_on_the_builds_that_the_student_tested(student, monkeypatc
         del answers["student"]  # as in a notebook before 0.7.0
     buggy = find_build("weak revision check")
     report = run_job(
-        "13",
         "from kvcourse.exercises.lesson13_testing.builds import require_student_id as r; r()",
         f"violated = {answers!r}\n"
         f"if not run_with_faults(0, '', {buggy!r}).violations: violated[{buggy!r}] = ...",
         "%env KVCOURSE_STUDENT=grace",
+        lesson=find_lesson("13"),
     )
     assert (report.scores["13c"], report.build_id, report.problems) == (1, student, set())
 

@@ -15,7 +15,7 @@ from kvcore.classroom.runners import RunnerError, open_runner
 from kvcore.lessons import COURSE
 from kvcore.server.process import is_alive
 from tests.support.require import ROOT
-from tests.support.submissions import create_job, read_solution
+from tests.support.submissions import read_solution, run_job
 from tests.support.wait import eventually
 
 LANDLOCK = read_landlock_version()
@@ -23,11 +23,6 @@ START_ORPHAN = """
 import subprocess
 subprocess.run("tail -f /dev/null {} &", shell=True, env={{}}, start_new_session=True)
 """
-
-
-def run(*sources):
-    with open_runner(None, trust_students=True) as run_job:
-        return run_job(create_job(*sources))
 
 
 def find_processes(argument):
@@ -60,7 +55,7 @@ import os, sys, tempfile, matplotlib.pyplot
 !echo works >~/shell.txt
 assert open("shell.txt").read() == "works\\n" and "API_TOKEN" not in os.environ
 """
-    report = run(allowed, *attempts, read_solution("b1b"))
+    report = run_job(allowed, *attempts, read_solution("b1b"))
     os.close(terminal)
     os.close(instructors_side)
     errors = {index: error.partition(":")[0] for index, error in report.errors.items()}
@@ -98,7 +93,7 @@ def test_time_limit_kills_orphans_and_keeps_earlier_credit(tmp_path, monkeypatch
 
     monkeypatch.setattr(runners, "Timer", ExpiresOnceStuck)
     stuck = START_ORPHAN.format(tmp_path) + "import signal\nwhile True: signal.pause()"
-    report = run(read_solution("b1a"), stuck, read_solution("b1b"))
+    report = run_job(read_solution("b1a"), stuck, read_solution("b1b"))
     assert report.scores == {"b1a": 1, "b1b": 0}
     assert (report.problems, report.has_failed) == ({"timeout"}, False)
     assert not any(map(is_alive, orphans))
@@ -115,7 +110,7 @@ psutil.Process.children = deny
     (tmp_path / "sitecustomize.py").write_text(hide_processes, encoding="utf-8")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     monkeypatch.setattr(runners, "read_landlock_version", lambda: 0)
-    report = run(START_ORPHAN.format(tmp_path), read_solution("b1b"))
+    report = run_job(START_ORPHAN.format(tmp_path), read_solution("b1b"))
     assert (report.scores["b1b"], report.errors, report.problems) == (1, {}, set())
     assert find_processes(tmp_path) == []
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import nbformat
 
 from kvcore.classroom.jobs import GradingJob
+from kvcore.classroom.runners import open_runner
 from kvcore.classroom.submissions import SubmittedCell, SubmittedLesson, parse_cells
 from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
@@ -35,9 +36,15 @@ def read_solved_cells(lesson):
     return list(map(remove_docstrings, read_code(Path("solved.ipynb"))))
 
 
-def create_job(*sources):
+def create_job(*sources, lesson=LESSON, modules=None, time_limit=600):
     cells = [SubmittedCell(is_code=True, source=source) for source in sources]
-    return GradingJob(number(LESSON), SubmittedLesson(cells, {}, [], []), "ada", [], 600)
+    submitted = SubmittedLesson(cells, modules or {}, [], [])
+    return GradingJob(number(lesson), submitted, "ada", [], time_limit)
+
+
+def run_job(*sources, **options):
+    with open_runner(None, trust_students=True) as run:
+        return run(create_job(*sources, **options))
 
 
 def submit(student, sources, lesson=LESSON):
