@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+import kvcourse
 from kvcore import lessons
 from kvcore.lab import check, hint, progress, progress_file
 from kvcore.lab.checks.answers import right_answers
@@ -52,7 +53,12 @@ def test_attempts_hints_and_the_first_pass_are_kept(file):
     progress_file.save_hint("02a", 1)
     kept = json.loads(file.read_text())
     assert kept["version"] == 1
-    assert kept["exercises"]["02a"] == {"attempts": 3, "hint": 2, "passed": first}
+    assert kept["exercises"]["02a"] == {
+        "attempts": 3,
+        "hint": 2,
+        "passed": first,
+        "check_version": 1,
+    }
     assert first.endswith("Z")
 
 
@@ -106,7 +112,7 @@ def test_progress_is_saved_after_full_disk_recovers(file, monkeypatch):
         full.setattr(progress_file.json, "dump", raise_disk_full)
         progress_file.add_attempt("01a", passed=False)
         progress_file.save_hint("01a", 2)
-        assert progress_file.exercise("01a") == progress_file.ExerciseProgress(2, 2)
+        assert progress_file.exercise("01a") == progress_file.ExerciseProgress(2, 2, "", 0)
     progress_file.add_attempt("01a", passed=False)
     assert json.loads(file.read_text())["exercises"]["01a"]["attempts"] == 3
     assert [each.name for each in file.parent.iterdir()] == [".progress.json"]
@@ -151,6 +157,58 @@ def test_progress_lists_what_was_tried(file, capsys, sample_course):
         "90a       ✓ passed  1         0",
         "90b       … tried   1         2",
     ]
+
+
+def read_status(capsys):
+    capsys.readouterr()
+    progress("90")
+    return re.search(r"90a +\S (\w+)", capsys.readouterr().out)[1]
+
+
+def test_changed_check_asks_for_a_recheck_and_keeps_the_record(
+    file, capsys, sample_course, monkeypatch
+):
+    check("90a", lambda number: 2 * number)
+    first = progress_file.exercise("90a").passed
+    check("90a", lambda number: 0)  # Breaking an answer on purpose doesn't undo its pass.
+    assert read_status(capsys) == "passed"
+
+    monkeypatch.setitem(kvcourse.CHECK_VERSIONS, "90a", 2)
+    assert read_status(capsys) == "recheck"
+    progress("90")
+    assert capsys.readouterr().out.startswith("0 of 2 exercises passed.\nRecheck 90a: ")
+    check("90a", lambda number: 0)
+    assert read_status(capsys) == "recheck"
+    check("90a", lambda number: 2 * number)
+    assert read_status(capsys) == "passed"
+    assert progress_file.exercise("90a") == progress_file.ExerciseProgress(4, 1, first, 2)
+
+
+def test_pass_without_a_version_counts_until_the_check_rejects(file, capsys, sample_course):
+    file.parent.mkdir()
+    state = {"attempts": 1, "hint": 0, "passed": "2027-01-04T12:00:00Z"}
+    file.write_text(json.dumps({"version": 1, "exercises": {"90a": state}}))
+    hint("90a")
+    assert read_status(capsys) == "passed"
+    check("90a", lambda number: 0)
+    assert read_status(capsys) == "recheck"
+    assert progress_file.exercise("90a").passed == state["passed"]
+
+
+def test_check_versions_name_exercises():
+    assert set(kvcourse.CHECK_VERSIONS) <= set(list_exercise_ids())
+
+
+def test_merge_takes_the_place_from_the_newer_work(file):
+    progress_file.add_attempt("03a", passed=True)
+    exported = progress_file.load_progress()
+    file.unlink()
+    progress_file.add_attempt("00a", passed=True)
+    progress_file.merge_progress(exported)
+    assert progress_file.latest_attempt() == "03a"
+    progress_file.add_attempt("05a", passed=False)
+    progress_file.merge_progress(exported)
+    assert progress_file.latest_attempt() == "05a"
 
 
 @pytest.mark.parametrize("lesson", ["99", "0", 2])

@@ -22,10 +22,10 @@ def import_exercise(exercise_id: str) -> ModuleType:
     Raises:
         LookupError: There is no such exercise, or the course package is missing or shadowed.
     """
-    match = re.fullmatch(rf"({_LESSON_ID})([a-z])", exercise_id)
+    match = re.fullmatch(rf"({_LESSON_ID})([a-z])", str(exercise_id))
     module = _import_matching(match[1], f"{match[2]}_*.py") if match else None
     if module is None:
-        raise LookupError(f"there is no exercise {exercise_id!r}")
+        raise LookupError(f'there is no exercise {exercise_id!r}; use an ID such as "02a" or "b1a"')
     return module
 
 
@@ -36,6 +36,12 @@ def list_exercise_ids() -> list[str]:
         for root in _import_package().__path__
         for path in Path(root).glob("*_*/[a-z]_*.py")
     )
+
+
+def get_check_version(exercise_id: str) -> int:
+    """Return the version of an exercise's check, without importing it."""
+    _import_package()
+    return int(sys.modules["kvcourse"].CHECK_VERSIONS.get(exercise_id, 1))
 
 
 def _import_package() -> ModuleType:
