@@ -1,6 +1,6 @@
 """Wrong answers to exercise 11b."""
 
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import edit_solution, wrong_answer
 
 
 @wrong_answer(hint="sends_before_fsync")
@@ -76,3 +76,17 @@ def persist_writes_repr(work, disk, net):
     disk.write(repr((work.hard, work.entries)).encode())
     disk.sync()
     net.send(work.notices + work.promises)
+
+
+persist_syncs_only_both = edit_solution(
+    "11b", "vote_not_persisted", "work.hard or work.entries", "work.hard and work.entries"
+)
+
+
+@wrong_answer(hint="sends_before_fsync")
+def persist_promises_between_two_syncs(work, disk, net):
+    disk.write(work.hard or work.entries)
+    disk.sync()
+    net.send(work.notices + work.promises)
+    disk.write(work.entries)
+    disk.sync()

@@ -9,9 +9,18 @@ A server finishes `persist` before it handles its next message.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any, NamedTuple, NoReturn, TypeAlias
 
-from kvcore.lab.authoring import Rejected, Verdict, exercise, passed, solution
+from kvcore.lab.authoring import (
+    Rejected,
+    Verdict,
+    exercise,
+    mark_case,
+    passed,
+    short_repr,
+    solution,
+)
 from kvcore.lab.checks.check_diagrams import defer_violation
 from kvcore.lab.checks.searches import Searches, search
 from kvcore.raft.core import Raft
@@ -19,7 +28,7 @@ from kvcore.raft.entry import Entry, EntryKind, HardState
 from kvcore.raft.messages import Message, VoteReply
 from kvcore.raft.rules import PAPER
 from kvcore.raft.state import Ready
-from kvcore.verify.invariants import ELECTION_SAFETY, LEADER_COMPLETENESS
+from kvcore.verify.invariants import ELECTION_SAFETY, LEADER_COMPLETENESS, InvariantViolated
 from kvcore.verify.model_checker import (
     Bounds,
     Counterexample,
@@ -29,6 +38,7 @@ from kvcore.verify.model_checker import (
     ModelChecker,
     ModelEvent,
     ModelServer,
+    describe_event,
     recover,
 )
 
@@ -67,7 +77,7 @@ class DiskRecorder:
             return
         if part is not self._work.hard and part is not self._work.entries:
             raise Rejected(
-                f"disk.write was given a {type(part).__name__}",
+                f"disk.write was given {short_repr(part, 80)}",
                 "work.hard or work.entries, unmodified",
                 hint="writes_wrong_data",
             )
@@ -92,6 +102,11 @@ class SendRecorder:
 
 def record_steps(persist: Persist, work: PendingWork) -> list[object]:
     """Run `persist` and return its steps in order; raise `Rejected` on misuse."""
+    with mark_case("the call that failed", partial(_call_persist, work=work)):
+        return _call_persist(persist, work)
+
+
+def _call_persist(persist: Persist, work: PendingWork) -> list[object]:
     steps: list[object] = []
     persist(work, DiskRecorder(work, steps), SendRecorder(work, steps))
     sent = [message for step in steps if isinstance(step, tuple) for message in step[1]]
@@ -139,6 +154,25 @@ class PowerCutChecker(ModelChecker):
                 if not is_sync:
                     break
         return global_state, descriptions, None
+
+    def follow(self, descriptions: Iterable[str]) -> None:
+        """Repeat a counterexample's events for as long as they can happen."""
+        global_state = self.first
+        for description in descriptions:
+            # Describing the effects of another event would run `persist` for it.
+            events = [
+                event
+                for event in self._events(global_state)
+                if description.startswith(self._describe_cause(global_state, event))
+            ]
+            if not events:
+                return
+            global_state = self._after(global_state, events[0]) or global_state
+
+    def _describe_cause(self, global_state: GlobalState, event: ModelEvent) -> str:
+        state = self._nodes[global_state.nodes[event.server]].state
+        message = self._messages[event.message][1] if event.message >= 0 else None
+        return describe_event(event.kind, state, message, "")
 
     def _compute_step(self, node: ModelServer, event: ModelEvent) -> tuple[int, tuple[int, ...]]:
         """Apply an event, treating work as persisted only after its last fsync."""
@@ -237,13 +271,13 @@ def _with_cache(disk: DiskBatch, cached: Cached) -> DiskBatch:
         "disk.write(work.hard); disk.write(work.entries); one disk.sync() after both, if there was something to write; then net.send(work.promises). net.send(work.notices) anywhere.",
     ),
     wrong={
-        "sends_before_fsync": "A promise was sent, and a power cut then lost the state behind it. What has been synced when you send the promises?",
+        "sends_before_fsync": "Your function can send a promise before the state behind it is synced. What does the receiver rely on if the power fails in between?",
         "missing_fsync": "Your function never syncs. After a power cut, how does a server know what it promised?",
         "fsync_before_write": "What is in the page cache when you call sync, and what do you write only afterward?",
-        "vote_not_persisted": "After a power cut, the server voted twice in one term. What do you write and sync when there is a vote but no entries?",
-        "entries_not_persisted": "A server counted toward an entry's commit, and lost the entry in a power cut. What do you write and sync when there are entries but no hard state, or no promises?",
-        "persists_only_one_part": "One call can have both hard state and entries. Do you write both?",
-        "entries_before_term": "Power failed between your two fsyncs, leaving a log entry from a term later than the server's own. Which must be synced first?",
+        "vote_not_persisted": "A power cut can make the server forget its term and vote. What do you write and sync when there is hard state but no entries?",
+        "entries_not_persisted": "A server can count toward an entry's commit, and then lose the entry in a power cut. What do you write and sync when there are entries but no hard state, or no promises?",
+        "persists_only_one_part": "One call can have both hard state and entries. Do you write and sync both?",
+        "entries_before_term": "You sync the entries before the hard state. A power cut in between leaves an entry from a later term than the server's own. Which must be synced first?",
         "drops_messages": "Raft hands you each message only once. Does every path through your function send each message exactly once?",
         "writes_wrong_data": "Pass work.hard and work.entries to disk.write unchanged. The disk encodes them.",
     },
@@ -253,20 +287,32 @@ def check(learner: Any, _seeds: Iterable[int]) -> Verdict:
     """Model-check `persist` during elections, then while a leader replicates an entry."""
     result = search(SEARCHES, lambda bounds: PowerCutChecker(learner, bounds))
     if result.counterexample is not None:
-        _reject_counterexample(result.counterexample, learner)
+        with mark_case("the events of the trace", partial(_replay, result.counterexample)):
+            _reject_counterexample(result.counterexample, learner)
     return passed(
         f"{result.states:,} states of three servers, with the power cut between any two steps"
     )
 
 
+def _replay(finding: Counterexample, persist: Persist) -> None:
+    widest_bounds, _ = SEARCHES[-1]
+    try:
+        PowerCutChecker(persist, widest_bounds).follow(finding.events)
+    except AssertionError as error:
+        evidence = error.evidence if isinstance(error, InvariantViolated) else str(error)
+        raise Rejected(evidence, _choose_requirement(finding)) from None
+
+
+def _choose_requirement(finding: Counterexample) -> str:
+    is_safety = finding.name in (ELECTION_SAFETY, LEADER_COMPLETENESS)
+    return _SAFETY_REQUIREMENT if is_safety else "a valid log after any power cut"
+
+
 def _reject_counterexample(finding: Counterexample, persist: Persist) -> NoReturn:
-    evidence = finding.evidence
-    if finding.name not in (ELECTION_SAFETY, LEADER_COMPLETENESS):
-        evidence = f"invalid log: {evidence}"
     events = [event.replace("crashes and restarts", "loses its power") for event in finding.events]
     raise Rejected(
-        f"after {len(events)} events: {evidence}",
-        _SAFETY_REQUIREMENT,
+        f"after {len(events)} events: {finding.evidence}",
+        _choose_requirement(finding),
         hint=_choose_hint(persist, finding.name),
         trace=[f"{finding.name}: {finding.evidence}"]
         + [f"{number:3} {event}" for number, event in enumerate(events, 1)],
@@ -275,29 +321,31 @@ def _reject_counterexample(finding: Counterexample, persist: Persist) -> NoRetur
 
 
 def _choose_hint(persist: Persist, violation: str) -> str:
-    """Return the hint key for the missing or misplaced step in `persist`."""
+    """Return the hint key for a missing or misplaced step that sample calls of `persist` show."""
     vote = _list_step_names(persist, PendingWork(HardState(2, "a"), (), (), _PROMISE))
     entry = _list_step_names(persist, PendingWork(None, _ENTRIES, (), _PROMISE))
-    if "sync" not in vote and "sync" not in entry:
+    both = _list_step_names(persist, PendingWork(HardState(2, "a"), _ENTRIES, (), _PROMISE))
+    leader = _list_step_names(persist, PendingWork(None, _ENTRIES, (), ()))
+    if "sync" not in (*vote, *entry, *both, *leader):
         return "missing_fsync"
+
     for steps, part, hint in (
         (vote, "hard", "vote_not_persisted"),
         (entry, "entries", "entries_not_persisted"),
+        (both, "hard", "persists_only_one_part"),
+        (both, "entries", "persists_only_one_part"),
     ):
         if part not in steps or "sync" not in steps:
             return hint
-        promised = steps.index("promise")
         if "sync" not in steps[steps.index(part) :]:
             return "fsync_before_write"
-        if promised < steps.index("sync", steps.index(part)):
+        if steps.index("promise") < steps.index("sync", steps.index(part)):
             return "sends_before_fsync"
-    leader_steps = record_steps(persist, PendingWork(None, _ENTRIES, (), ()))
-    if violation == LEADER_COMPLETENESS and "sync" not in leader_steps:
+
+    if violation == LEADER_COMPLETENESS and "sync" not in leader:
         return "entries_not_persisted"
-    both = _list_step_names(persist, PendingWork(HardState(2, "a"), _ENTRIES, (), _PROMISE))
-    return (
-        "entries_before_term" if "hard" in both and "entries" in both else "persists_only_one_part"
-    )
+    is_term_late = "sync" in both[both.index("entries") : both.index("hard")]
+    return "entries_before_term" if is_term_late else ""
 
 
 _PROMISE: Sent = (("a", VoteReply("b", 2, is_granted=True)),)

@@ -30,6 +30,7 @@ _REMOVALS = ("delete", "purge")
 
 class _Write(FrozenStruct):
     process: str
+    key: str
     op: str
     outcome: str
     time: float  # of its arrival, or else of its sending; seconds since the cluster started
@@ -55,6 +56,8 @@ def diagnose(error: ElectionError, run: ScenarioResult, bucket_options: Mapping[
     if isinstance(error, TokenError):
         return "token_not_monotonic"
     writes = sorted(_list_writes(run), key=lambda write: write.time)
+    if len({write.key for write in writes}) > 1:  # The diagnoses below assume one key.
+        return "several_keys"
     if isinstance(error, NoLeaderError):
         return _diagnose_no_leader(run, writes)
     return _find_overwrite(run, writes) or _diagnose_renewals(error, run, writes)
@@ -79,7 +82,7 @@ def _list_writes(run: ScenarioResult) -> Iterator[_Write]:
             seconds = ((exchange.arrived or exchange.sent) - SIMULATION_START_NS) / SECOND_NS
             reply = parse_reply(exchange.answer_headers, exchange.answer)
             is_stored = exchange.answered is not None and reply.outcome == "ok"
-            yield _Write(exchange.client, request.op, outcome, seconds, is_stored)
+            yield _Write(exchange.client, request.key, request.op, outcome, seconds, is_stored)
 
 
 def _diagnose_no_leader(run: ScenarioResult, writes: Sequence[_Write]) -> str:
@@ -125,7 +128,8 @@ def _diagnose_renewals(error: ElectionError, run: ScenarioResult, writes: Sequen
     if _has_started_without_ack(run, writes):
         return "leads_without_lease"
     own = [write for write in writes if write.process == error.process]
-    if any(write.op in _REMOVALS and write.is_stored for write in own[-1:]):
+    has_released = any(write.op in _REMOVALS and write.is_stored for write in own[-1:])
+    if has_released and isinstance(error, NoLeaseError):
         return "releases_before_stop"
     if not any(entry.kind == "fault" or entry.text == RENEWAL_LOST for entry in run.timeline):
         if all(write.outcome == "ok" for write in own) and _is_renewed_in_time(run, own):

@@ -6,6 +6,7 @@
 
 import json
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from kvcore.lab.authoring import (
     exercise,
     from_numpy,
     passed,
+    run_case,
     short_repr,
     solution,
 )
@@ -33,37 +35,35 @@ from kvcore.lab.authoring import (
     ),
     wrong={
         "wrong_return_type": "Return a tuple of an int, a str and an int.",
-        "assumes_discard_policy": "That is what a plain stream, or another bucket, would do. What does *this* one's `config` say?",
+        "assumes_discard_policy": "That is not this stream's discard policy. Which field of `config` states it?",
         "assumes_replica_count": "That is not the configured replica count. Where does the reply state it?",
-        "counts_listed_replicas": "`cluster.replicas` lists only the followers. Where is the configured count?",
-        "counts_dead_replica": "You counted a replica whose server is down. What does its entry say?",
-        "ignores_current_flag": "This server was killed, so it is not marked `offline` yet. Which other field shows the failure?",
-        "ignores_offline_flag": "This server just shut down gracefully, so it is still `current`. Which other field shows that it is down?",
+        "counts_listed_replicas": "Your first number is one less than the configured replica count. `cluster.replicas` lists only the followers. Where is the configured count?",
+        "ignores_current_flag": "You counted every replica, but one server was killed. It is not marked `offline` yet. Which other field shows the failure, and must both conditions hold?",
+        "ignores_offline_flag": "You counted every replica, but one server has shut down gracefully, and may still be `current`. Which other field shows that it is down?",
         "omits_leader": "The list contains only followers. Which other server has a replica?",
-        "error": "See the error above. A standalone server's reply lacks a field that a cluster's has.",
+        "miscounts": "Print each follower's entry. Does each healthy follower add exactly one to your count, and the leader one more?",
+        "error": "Read the error and the line that it points to. A standalone server's reply has no list of followers, and only a follower that is down has the field `offline`.",
     },
     compare="One reads the JSON directly, and the other parses it with nats-py. Both must handle missing sections, and add the leader to `replicas`.",
 )
 def check(replica_health: Any, _seeds: Iterable[int]) -> Verdict:
     """Test `replica_health` against every recorded STREAM.INFO reply."""
     recorded = load_replies()
-    actual = {case: from_numpy(replica_health(reply.encode())) for case, reply in recorded.items()}
-    expected = {case: _compute_expected(json.loads(reply)) for case, reply in recorded.items()}
-    wrong = [case for case in recorded if actual[case] != expected[case]]
-    if not wrong:
-        return passed(
-            f"{len(recorded)} nats-server replies, with healthy, killed and stopped replicas"
+    for case, reply in recorded.items():
+        run_case(f'the reply "{case}"', partial(_check_reply, case, reply), replica_health)
+    return passed(f"{len(recorded)} nats-server replies, with healthy, killed and stopped replicas")
+
+
+def _check_reply(case: str, reply: str, replica_health: Any) -> None:
+    info = json.loads(reply)
+    actual, expected = from_numpy(replica_health(reply.encode())), _compute_expected(info)
+    if actual != expected:
+        raise Rejected(
+            f"{case}: replica_health returned {short_repr(actual)}",
+            f"{expected}: the configured replicas, the discard policy and the healthy replicas",
+            hint=_diagnose(actual, expected, case),
+            trace=[f"{case}; the STREAM.INFO reply:", *json.dumps(info, indent=1).splitlines()],
         )
-    case = wrong[0]
-    raise Rejected(
-        f"{case}: replica_health returned {short_repr(actual[case])}",
-        f"{expected[case]}: the configured replicas, the discard policy and the healthy replicas",
-        hint=_diagnose(actual[case], expected[case], wrong),
-        trace=[
-            f"{case}; the STREAM.INFO reply:",
-            *json.dumps(json.loads(recorded[case]), indent=1).splitlines(),
-        ],
-    )
 
 
 def load_replies() -> dict[str, str]:
@@ -79,8 +79,8 @@ def _compute_expected(info: dict[str, Any]) -> tuple[int, str, int]:
     return info["config"]["num_replicas"], info["config"]["discard"], 1 + healthy
 
 
-def _diagnose(actual: object, expected: tuple[int, str, int], wrong: list[str]) -> str:
-    """Return the hint key for a wrong result. `wrong` lists all failing scenarios."""
+def _diagnose(actual: object, expected: tuple[int, str, int], case: str) -> str:
+    """Return the hint key for a wrong result."""
     if not isinstance(actual, tuple) or len(actual) != len(expected):
         return "wrong_return_type"
     replicas, discard, healthy = actual
@@ -90,11 +90,11 @@ def _diagnose(actual: object, expected: tuple[int, str, int], wrong: list[str]) 
         return "assumes_discard_policy"
     if replicas != expected[0]:
         return "counts_listed_replicas" if replicas == expected[0] - 1 else "assumes_replica_count"
-    if healthy < expected[2]:
+    if healthy == 0 and replicas == 1:
         return "omits_leader"
-    hint_by_fault = {"killed": "ignores_current_flag", "stopped": "ignores_offline_flag"}
-    hints = [hint for fault, hint in hint_by_fault.items() if any(fault in case for case in wrong)]
-    return hints[0] if len(hints) == 1 else "counts_dead_replica"
+    if healthy == replicas:  # It counted the server that is down.
+        return "ignores_current_flag" if "killed" in case else "ignores_offline_flag"
+    return "miscounts"
 
 
 # Solutions, which `reveal` prints.
