@@ -17,15 +17,16 @@ import ctypes
 import signal
 import sys
 import threading
+from _thread import start_new_thread
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext
 from contextvars import Context, copy_context
-from types import FrameType
+from types import FrameType, TracebackType
 from typing import Any, TypeVar
 
 from kvcore.portable import interrupt_main_thread
 from kvcore.sim.errors import SimulationStalled
-from kvcore.sim.runtime.coroutine_stack import describe_wait
+from kvcore.sim.runtime.coroutine_stack import describe_wait, strip_library_frames, trace_wait
 from kvcore.sim.runtime.loop import VirtualLoop
 
 T = TypeVar("T")
@@ -96,13 +97,21 @@ def run_task(
     __tracebackhide__ = True
     loop.describe_wait = lambda: describe_wait(coroutine)
     reason: BaseException | None = None
+    location: TracebackType | None = None  # where an interrupt found the user's code
 
     def cancel(cause: BaseException) -> None:
-        nonlocal reason
-        reason = cause
+        nonlocal reason, location
+        reason, location = cause, location or strip_library_frames(cause.__traceback__)
         if on_cancel is not None:
             on_cancel(cause)
-        loop.when_idle(main.cancel)
+        loop.when_idle(locate_and_cancel)
+
+    def locate_and_cancel() -> None:
+        nonlocal location
+        if isinstance(reason, KeyboardInterrupt):
+            waiting = (trace_wait(task.get_coro()) for task in loop.unfinished())
+            location = location or next(filter(None, waiting), None)
+        main.cancel()
 
     loop.start_statement()
     try:
@@ -133,7 +142,7 @@ def run_task(
         if not main.done():
             main.cancel()
 
-    raise reason.with_traceback(None) if reason else asyncio.CancelledError
+    raise reason.with_traceback(location) if reason else asyncio.CancelledError
 
 
 def drain(loop: VirtualLoop) -> None:
@@ -198,36 +207,26 @@ def _handle_interrupts(
     loop: VirtualLoop, cancel: Callable[[BaseException], None]
 ) -> Iterator[None]:
     """Turn the first SIGINT into a call of `cancel`, unless the loop is blocked."""
-    is_interrupted = is_finished = False
+    is_interrupted = False
+    running = threading.Lock()
 
-    def interrupt_if_blocked() -> None:
-        """Interrupt again if the cancellation is still pending because the loop is blocked."""
-        if is_finished or not loop.has_idle_action:
-            return
-        if loop.is_busy(_BUSY_SECONDS):
-            interrupt_main_thread()
-        else:
-            start_watchdog()
-
-    def start_watchdog() -> None:
-        if sys.platform == "emscripten":
-            return  # no threads in a browser, where the interrupt is repeated anyway
-        timer = threading.Timer(2 * _BUSY_SECONDS, interrupt_if_blocked)
-        timer.daemon = True
-        timer.start()
+    def interrupt_while_blocked() -> None:
+        """Interrupt each task that blocks the loop before the cancellation can reach it."""
+        while not running.acquire(timeout=2 * _BUSY_SECONDS):
+            if loop.has_idle_action and loop.is_busy(_BUSY_SECONDS):
+                interrupt_main_thread()
 
     def cancel_or_raise(_signal: int, _frame: FrameType | None) -> None:
         __tracebackhide__ = True  # show only the user's line
         nonlocal is_interrupted
+        was_interrupted, is_interrupted = is_interrupted, True
+        # A browser has no threads, and repeats the interrupt anyway.
+        if not was_interrupted and sys.platform != "emscripten":
+            start_new_thread(interrupt_while_blocked, ())  # Simulated tests forbid `Thread.start`.
         is_other_loop = asyncio._get_running_loop() not in (loop, None)  # noqa: SLF001
-        if is_interrupted or is_other_loop or loop.is_busy(_BUSY_SECONDS):
+        if was_interrupted or is_other_loop or loop.is_busy(_BUSY_SECONDS):
             raise KeyboardInterrupt
-        is_interrupted = True
         cancel(KeyboardInterrupt())
-        start_watchdog()
 
-    with handle_sigint(cancel_or_raise):
-        try:
-            yield
-        finally:
-            is_finished = True
+    with running, handle_sigint(cancel_or_raise):
+        yield
