@@ -18,12 +18,12 @@ import kvcore.lab
 from kvcore.classroom.jobs import MAX_TEXT_CHARACTERS
 from kvcore.classroom.student_ids import PER_STUDENT_EXERCISES, grade_with_ids
 from kvcore.cluster.notebook.shell import running_ipython
+from kvcore.lab.checks.answer_output import AnswerOutput
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import Exercise, get, grade_own_work
 from kvcore.lab.checks.exercise_modules import import_exercise
 from kvcore.lab.checks.feedback import CheckResult, VerdictStatus
 from kvcore.lab.checks.inheritance import is_course_code
-from kvcore.lab.checks.output_limit import limit_output
 
 _Answers = tuple[object, ...]
 _MAX_INPUTS = 100  # so that a loop that asks until it gets an answer ends
@@ -133,7 +133,7 @@ class AnswerScorer:
             has_gaps = not _are_identical(answers, tuple(map(_fill_unanswered, answers)))
             may_be_extra_seed = self._extra_seeds and result.verdict.seed not in _list_seeds(task)
             if not result and (has_gaps or may_be_extra_seed):
-                with limit_output():
+                with AnswerOutput().hold():
                     result = grade_own_work(task.id, answers, timeout_factor=factor)
                 self._latest[task.id] = answers, result
             return result
@@ -146,7 +146,7 @@ class AnswerScorer:
         seeds = dict.fromkeys([*_list_seeds(task), *self._extra_seeds])
 
         def grade(candidate: _Answers) -> CheckResult:
-            with limit_output():
+            with AnswerOutput().hold():
                 filled = tuple(map(_fill_unanswered, candidate))
                 return grade_own_work(task.id, filled, seeds, timeout_factor=factor)
 

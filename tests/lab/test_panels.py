@@ -21,7 +21,8 @@ def parse(html):
 def outputs(monkeypatch):
     shown = []
     monkeypatch.setattr("IPython.display.display", lambda data, **_: shown.append(data))
-    monkeypatch.setattr("IPython.get_ipython", lambda: SimpleNamespace(user_ns={}))
+    shell = SimpleNamespace(user_ns={}, display_pub=SimpleNamespace(publish=None))
+    monkeypatch.setattr("IPython.get_ipython", lambda: shell)
     return shown
 
 
@@ -59,6 +60,21 @@ def test_diagram_follows_verdict(outputs, monkeypatch, sample_course):
     picture = log_strip([StripEntry(1, "a")])
     check_with_diagram(monkeypatch, lambda: picture)
     assert outputs[1:] == [picture]
+
+
+def test_printed_text_is_folded_below_the_verdict_and_stays_text(outputs, capsys, sample_course):
+    check("90a", lambda _number: print(MARKUP))
+    verdict, folded = (parse(output["text/html"]) for output in outputs)
+    assert "NOT YET" in verdict.findtext(".//strong")
+    assert folded.findtext(".//details/summary") == "Your code's output (1 line)"
+    assert folded.findtext(".//details/pre") == MARKUP
+    assert capsys.readouterr().out == ""
+
+
+def test_diagram_that_reruns_the_answer_prints_nothing(outputs, monkeypatch, capsys, sample_course):
+    picture = log_strip([StripEntry(1, "a")])
+    check_with_diagram(monkeypatch, lambda: print("again") or picture)
+    assert (outputs[1:], capsys.readouterr().out) == ([picture], "")
 
 
 def test_verdict_survives_broken_diagram(outputs, monkeypatch, capsys, sample_course):

@@ -28,6 +28,8 @@ def test_correct_answers_pass():
         ({"history": 64}, "91a.wrong_depth"),
         ({"S3": "true", "S4": "true"}, "91a.assumes_replication"),
         ({"S3": "maybe"}, "91a.1"),
+        ({"history": "1"}, "91a.quotes"),
+        ({"history": "64"}, "91a.quotes"),
     ],
 )
 def test_each_distractor_has_its_own_hint(change, hint_id):

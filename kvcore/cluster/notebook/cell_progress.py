@@ -60,7 +60,7 @@ class _CellBar:
     """The progress bar of one execution of a cell."""
 
     def __init__(self, shell: Any) -> None:
-        self._publisher = shell.display_pub  # `%%capture` replaces the attribute
+        self._display = shell.display_pub.publish  # `%%capture` and checks replace it later
         self._display_id = ""
         self._cell_thread = threading.get_ident()
         # An interrupted cell's traceback can keep its `count_progress` generators open.
@@ -103,7 +103,7 @@ class _CellBar:
         is_update = bool(self._display_id)
         self._display_id = self._display_id or uuid4().hex
         transient = {"display_id": self._display_id}
-        self._publisher.publish(data, metadata={}, transient=transient, update=is_update)
+        self._display(data, metadata={}, transient=transient, update=is_update)
 
 
 def _render_bar(labels: list[str], seconds: float) -> str:

@@ -17,6 +17,7 @@ order, and never reveals the correct one. 1 and True are different answers; stri
 ignoring case, surrounding whitespace and the order of comma-separated items.
 """
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
@@ -24,6 +25,8 @@ from msgspec.structs import replace
 from kvcore.lab.checks.exercise import Exercise, ExerciseKind
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
 from kvcore.structs import FrozenStruct
+
+_LITERAL = re.compile(r"-?\d+(\.\d+)?|True|False|None")
 
 
 class Question(FrozenStruct):
@@ -107,12 +110,13 @@ def grade_quiz(
 
     for key, question in questions.items():
         value = answers[key]
+        if _is_quoted(value, question):
+            observed = f"{key}: {short_repr(value)} is a string"
+            raise Rejected(observed, "a value without quotes", hint="quotes", score=score)
         if question.choices and not any(
             answers_match(value, choice) for choice in question.choices
         ):
             required = "one of " + ", ".join(repr(choice) for choice in question.choices)
-            if value in map(str, question.choices):
-                required += ", without quotes"
             raise Rejected(f"{key}: {short_repr(value)}", required, score=score)
         if not question.is_right(value):
             raise Rejected(
@@ -124,6 +128,16 @@ def grade_quiz(
 
     right = f"{len(questions)} of {len(questions)}"
     return passed(f"{right}. {takeaway}" if takeaway else right)
+
+
+def _is_quoted(value: object, question: Question) -> bool:
+    """Return whether a string stands for a number, True, False or None, be it right or wrong."""
+    if not isinstance(value, str) or question.is_right(value):
+        return False
+    if any(answers_match(value, known) for known in (*question.choices, *question.wrong)):
+        return False
+    has_literals = not all(isinstance(each, str) for each in (question.right, *question.choices))
+    return has_literals and bool(_LITERAL.fullmatch(value.strip()))
 
 
 def answers_match(first: object, second: object) -> bool:
