@@ -119,3 +119,11 @@ async def get_text_continues_after_timeout(kv, key):
     with suppress(TimeoutError):
         text = await get_text_get_and_decode(kv, key)
     return text
+
+
+get_text_reads_lesson_key = edit_solution("01a", "wrong_key", "get(key)", 'get("greeting")')
+get_text_lowercases = edit_solution("01a", "", 'replace")', 'replace").lower()')
+get_text_returns_key = edit_solution("01a", "", '(entry.value or b"")', "key.encode()")
+get_text_returns_empty_bytes = edit_solution(
+    "01a", "value_not_decoded", 'replace")', 'replace") or b""'
+)

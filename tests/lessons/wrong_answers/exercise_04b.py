@@ -1,6 +1,6 @@
 """Wrong answers to exercise 04b."""
 
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import edit_solution, wrong_answer
 
 
 def _is_up_to_date(me, request):
@@ -88,3 +88,8 @@ async def can_grant_vote_returns_coroutine(me, request):
 def can_grant_vote_trusts_earlier_choice(me, request):
     is_eligible = not _voted_for_another(me, request) and _is_up_to_date(me, request)
     return me.voted_for == request.sender or is_eligible
+
+
+can_grant_vote_compares_current_term = edit_solution(
+    "04b", "ignores_candidate_log", "(request.last_term,", "(request.term,"
+)

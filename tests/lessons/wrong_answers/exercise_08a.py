@@ -16,7 +16,9 @@ VALUE_OR_NONE = "None if entry.operation else entry.value"
 as_of_ignores_trimming = edit("overlooks_trimmed_history", "return UNKNOWABLE", "return None")
 as_of_assumes_history_limit_5 = edit("hard_coded_history", HISTORY_IS_FULL, "len(entries) >= 5")
 as_of_assumes_history_limit_64 = edit("hard_coded_history", HISTORY_IS_FULL, "len(entries) >= 64")
-as_of_assumes_history_limit_3 = edit("hard_coded_history", HISTORY_IS_FULL, "len(entries) >= 3")
+as_of_assumes_history_limit_3 = edit(
+    "assumes_trimmed_history", HISTORY_IS_FULL, "len(entries) >= 3"
+)
 as_of_always_assumes_trimming = edit("assumes_trimmed_history", HISTORY_IS_FULL, "True")
 as_of_assumes_value_before_delete = edit(
     "assumes_value_before_delete", STARTS_WITH_PURGE, "entries[0].operation"
@@ -97,3 +99,12 @@ async def as_of_excludes_oldest_entry(kv, key, t):
     if entries and t <= entries[0].created:
         return await _infer_initial_value(kv, entries)
     return await as_of_walk_back(kv, key, t)
+
+
+as_of_reads_lesson_key = edit_solution(
+    "08a", "wrong_key", "read_history(kv, key)\n", 'read_history(kv, "price")\n'
+)
+as_of_inverts_tombstone_test = edit_solution(
+    "08a", "", "if entry.operation else", "if not entry.operation else"
+)
+as_of_limit_off_by_one = edit_solution("08a", "assumes_trimmed_history", "== depth", ">= depth - 1")

@@ -5,6 +5,8 @@ UTF-8 and an unresponsive server. The order is fixed, so the most basic mistake 
 """
 
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
+from functools import partial
 from random import Random
 from typing import Any, NoReturn, TypeAlias
 
@@ -21,13 +23,21 @@ from kvcore.lab.authoring import (
     call_answer,
     exercise,
     in_simulation,
+    mark_case,
     passed,
     short_repr,
     solution,
 )
 from kvcore.lab.checks.check_diagrams import defer_writes
 from kvcore.lab.checks.traceback_text import find_source_files, format_error_line
+from kvcore.limits import Nanos
 from kvcore.sim.errors import SimulationStalled
+from kvcourse.exercises.lesson01_put_get.wrong_key import (
+    WRONG_KEY_HINT,
+    find_other_key,
+    get_time,
+    list_requests,
+)
 
 GetText: TypeAlias = Callable[..., object]
 WORDS = ("on", "eu-west", "hello world", "0", "canary 5 %")
@@ -41,6 +51,10 @@ class TextReadHarness(Struct):
     cluster: BaseCluster
     kv: KeyValue
     get_text: GetText
+    seed: int
+    only: tuple[int, ...]  # for `replay`: the numbers of the only calls to make
+    call_count: int = 0
+    call_start: Nanos = 0
     steps: list[str] = []
     last_change: dict[str, str] = {}
 
@@ -54,10 +68,30 @@ class TextReadHarness(Struct):
         self.last_change[key] = call
         self.steps.append(f"await {call}")
 
-    async def expect_text(self, key: str, text: str, hint: str = "value_not_decoded") -> None:
+    def start_call(self, key: str) -> bool:
+        """Record the next call of `get_text`, and return whether to make it."""
+        self.call_count += 1
+        self.call_start = get_time(self.cluster)
+        self.steps.append(f"await get_text(kv, {key!r})")
+        return not self.only or self.call_count in self.only
+
+    def mark_call(self, key: str) -> AbstractContextManager[None]:
+        """Make the current call the case that `replay` runs."""
+        calls: tuple[int, ...] = (self.call_count,)
+        if self.last_change.get(key, "").startswith(("kv.delete", "kv.purge")):
+            calls = (self.call_count - 1, *calls)  # An answer may have cached the value.
+        check_call = partial(_check_bucket, only=calls)
+        title = f"get_text(kv, {key!r}) {self.describe_key(key)}"
+        return mark_case(title, partial(in_simulation, check_call, seed=self.seed))
+
+    def describe_key(self, key: str) -> str:
+        """Say what last happened to `key`."""
+        change = self.last_change.get(key)
+        return f"after {change}" if change else "before any put of that key"
+
+    async def expect_text(self, key: str, text: str, hint: str = "") -> None:
         """Put a text, and require that `get_text` returns it."""
         await self.change("put", key, text.encode())
-        hint = "wrong_encoding" if hint == "value_not_decoded" and not text.isascii() else hint
         await self.expect(key, lambda result: result == text, repr(text), hint)
 
     async def expect_none(self, key: str, hint: str) -> None:
@@ -68,7 +102,13 @@ class TextReadHarness(Struct):
         self, key: str, accept: Callable[[Any], bool], required: str, hint: str
     ) -> None:
         """Require that `get_text` returns a result that `accept` accepts."""
-        self.steps.append(f"await get_text(kv, {key!r})")
+        if self.start_call(key):
+            with self.mark_call(key):
+                await self._check_call(key, accept, required, hint)
+
+    async def _check_call(
+        self, key: str, accept: Callable[[Any], bool], required: str, hint: str
+    ) -> None:
         try:
             result = await call_answer(self.get_text, self.kv, key)
         except (nats.errors.Error, UnicodeError, AttributeError, TypeError) as error:
@@ -77,19 +117,27 @@ class TextReadHarness(Struct):
             if is_typo or not line:
                 raise
             hint = "lists_all_keys" if isinstance(error, NoKeysError) else hint
-            self.reject(key, f"raised {type(error).__name__}: {error} at {line}", required, hint)
+            observed = f"raised {type(error).__name__}: {error} at {line}"
+            self.reject(key, observed, required, hint or "error")
         if not accept(result):
-            if hint == "value_not_decoded" and not isinstance(result, bytes | str):
-                hint = ""
-            self.reject(key, f"returned {short_repr(result)}", required, hint)
+            self.reject(key, f"returned {short_repr(result)}", required, _diagnose(result, hint))
 
     def reject(self, key: str, observed: str, required: str, hint: str) -> NoReturn:
         """End the check, with the recorded steps as its trace."""
-        change = self.last_change.get(key)
-        before = f"after {change}" if change else f"{key!r} was never put:"
-        observed = f"{before} it {observed}"
+        if other_key := find_other_key(list_requests(self.cluster, self.call_start), key):
+            observed, hint = f"requested the key {other_key!r} and {observed}", "wrong_key"
+        observed = f"{self.describe_key(key)}, get_text(kv, {key!r}) {observed}"
         diagram = defer_writes(self.cluster, key)
         raise Rejected(observed, required, hint=hint, trace=self.steps, diagram=diagram)
+
+
+def _diagnose(result: object, hint: str) -> str:
+    """Return the hint key for a wrong result; `hint` names the mistake that the input provokes."""
+    if hint in ("mishandles_missing_key", "ignores_delete", "mishandles_invalid_utf8"):
+        return hint
+    if isinstance(result, bytes) or (isinstance(result, str) and result.startswith("b'")):
+        return "value_not_decoded"
+    return "" if hint == "wrong_encoding" and "üß" in str(result) else hint
 
 
 @exercise(
@@ -101,12 +149,13 @@ class TextReadHarness(Struct):
         'Call kv.get(key), and return None on KeyNotFoundError. Otherwise decode (entry.value or b"") as UTF-8, using errors= to handle invalid bytes.',
     ),
     wrong={
+        "wrong_key": WRONG_KEY_HINT,
         "value_not_decoded": "The value is bytes. Return the decoded str, not the bytes or their repr.",
         "strips_newline": "Whitespace and newlines are part of the stored value. Does your function preserve them?",
         "mishandles_missing_key": "Does kv.get return or raise for a missing key? What must your function return to distinguish it from an empty value?",
-        "lists_all_keys": "That call raises NoKeysError on an empty bucket. Do you need to list all keys to read one?",
+        "lists_all_keys": "kv.keys and kv.history raise NoKeysError if they find nothing. Which method reads a single value, and what does it raise for a missing key?",
         "wrong_encoding": "The bytes are UTF-8. Which encoding does your function use?",
-        "treats_empty_as_missing": 'Put b"" and print repr((await kv.get(key)).value). The key exists, and its value is empty. Can your code distinguish that from a missing key?',
+        "treats_empty_as_missing": 'The key exists, and its value is empty. Put b"" and print repr((await kv.get(key)).value). What does your function do with that?',
         "ignores_delete": "The key was deleted after it was put. What does kv.get do now, and does your function call it?",
         "mishandles_invalid_utf8": "Not every value is valid UTF-8. Keep the readable part and mark the invalid bytes. Which values of the errors= argument of bytes.decode give a printable mark?",
         "swallows_errors": "The server did not reply, so you don't know whether the key has a value. Does your except clause catch more than a missing key?",
@@ -120,17 +169,19 @@ def check(get_text: GetText, seeds: Iterable[int]) -> Verdict:
     return passed(f"{len(runs)} buckets: text, newlines, empty, missing, deleted, purged, bytes")
 
 
-async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> None:
+async def _check_bucket(
+    cluster: BaseCluster, get_text: GetText, seed: int, *, only: tuple[int, ...] = ()
+) -> None:
     rng = Random(seed)
     js = (await cluster.connect()).jetstream()
     direct, history = rng.random() < 0.5, rng.choice((1, 3))
     kv = await js.create_key_value(bucket="config", direct=direct, history=history)
-    harness = TextReadHarness(cluster, kv, get_text)
+    harness = TextReadHarness(cluster, kv, get_text, seed, only)
     await harness.expect_none(rng.choice(KEYS), "mishandles_missing_key")
 
     key, word = rng.choice(KEYS), rng.choice(WORDS)
     await harness.expect_text(key, word)
-    await harness.expect_text(key, "Grüße")
+    await harness.expect_text(key, "Grüße", "wrong_encoding")
     await harness.expect_text(key, f"{word}\n", "strips_newline")
     await harness.expect_text(key, f"  {word}", "strips_newline")
     await harness.expect_text(key, "", "treats_empty_as_missing")
@@ -141,7 +192,7 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
         await harness.expect_text(key, word)
         await harness.change(method, key)
         await harness.expect_none(key, "ignores_delete")
-    await harness.expect_text(key, word, "ignores_delete")
+    await harness.expect_text(key, word)
 
     key, bad_byte = rng.choice(KEYS), rng.randrange(128, 160)  # invalid UTF-8, unprintable Latin-1
     await harness.change("put", key, b"caf" + bytes([bad_byte]) + b" menu" + bytes([bad_byte]))
@@ -151,8 +202,16 @@ async def _check_bucket(cluster: BaseCluster, get_text: GetText, seed: int) -> N
     key, subscription_count = rng.choice(KEYS), len(js._nc._subs)
     await harness.expect_text(key, "on")
     if len(js._nc._subs) > subscription_count:
-        harness.reject(key, "left a subscription open", "no leaked watcher", "leaks_watcher")
-    await _check_timeout(harness, rng.choice(KEYS))
+        with harness.mark_call(key):
+            harness.reject(key, "left a subscription open", "no leaked watcher", "leaks_watcher")
+
+    key = rng.choice(KEYS)
+    await harness.change("put", key, b"on")
+    await cluster.pause("n1")
+    harness.record(key, 'cluster.pause("n1")')
+    if harness.start_call(key):
+        with harness.mark_call(key):
+            await _check_timeout(harness, key)
 
 
 def _is_readable(text: object) -> bool:
@@ -161,10 +220,6 @@ def _is_readable(text: object) -> bool:
 
 
 async def _check_timeout(harness: TextReadHarness, key: str) -> None:
-    await harness.change("put", key, b"on")
-    await harness.cluster.pause("n1")
-    harness.record(key, 'cluster.pause("n1")')
-    harness.steps.append(f"await get_text(kv, {key!r})")
     try:
         result = await call_answer(harness.get_text, harness.kv, key, seconds=TIMEOUT_SECONDS)
         observed = f"returned {short_repr(result)}"

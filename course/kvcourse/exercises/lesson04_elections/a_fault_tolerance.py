@@ -4,6 +4,7 @@ The check demonstrates a wrong count by crashing that many servers in a Raft gro
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any
 
 from kvcore.lab.authoring import (
@@ -13,7 +14,9 @@ from kvcore.lab.authoring import (
     exercise,
     from_numpy,
     grade_quiz,
+    mark_case,
     passed,
+    run_case,
     short_repr,
     solution,
 )
@@ -85,26 +88,44 @@ CHOICES = {
 )
 def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Check `tolerates` for each group size, then the three replication factors."""
-    tolerates, replicas = learner
     for seed in seeds:
-        answers = [from_numpy(tolerates(n)) for n in SIZES]
-        tolerances = [(n - 1) // 2 for n in SIZES]
-        for n, actual, expected in zip(SIZES, answers, tolerances, strict=True):
-            if actual != expected or isinstance(actual, bool):
-                hint = next(
-                    (k for k, f in _WRONG_FORMULAS.items() if answers == list(map(f, SIZES))), ""
-                )
-                failed = actual if isinstance(actual, int) and 0 <= actual <= n else expected
-                group, outcome = _crash_servers(n, failed, seed)
-                raise Rejected(
-                    f"tolerates({n}) is {short_repr(actual)}; {failed} of {n} down: {outcome}",
-                    "the most failures that still allow an election, for 1 to 7 replicas",
-                    hint=hint,
-                    trace=[f"{n} servers, {failed} of them down:", *group.trace[-20:]],
-                    diagram=defer_logs(group),
-                )
-    grade_quiz(replicas, CHOICES, "replication_factor", "")
+        answers = []  # The hint depends on all of them.
+        for n in SIZES:
+            with mark_case(f"tolerates({n})", partial(_check_size, n, seed)):
+                answers.append(from_numpy(learner[0](n)))
+        hint = next((k for k, f in _WRONG_FORMULAS.items() if answers == list(map(f, SIZES))), "")
+        for n, actual in zip(SIZES, answers, strict=True):
+            with mark_case(f"tolerates({n})", partial(_check_size, n, seed)):
+                _check_count(n, actual, seed, hint)
+    run_case("the replication factors", _check_factors, learner)
     return passed("1 to 7 replicas, and three choices")
+
+
+def _check_factors(learner: Any) -> None:
+    grade_quiz(learner[1], CHOICES, "replication_factor", "")
+
+
+def _check_size(n: int, seed: int, learner: Any) -> None:
+    _check_count(n, from_numpy(learner[0](n)), seed)
+
+
+def _check_count(n: int, actual: object, seed: int, hint: str = "") -> None:
+    """Reject a wrong `tolerates(n)`, and crash the number of servers that refutes it."""
+    expected = (n - 1) // 2
+    if actual == expected and not isinstance(actual, bool):
+        return
+
+    failed = expected
+    if isinstance(actual, int) and 0 <= actual <= n:
+        failed = actual + 1 if actual < expected else int(actual)
+    group, outcome = _crash_servers(n, failed, seed)
+    raise Rejected(
+        f"tolerates({n}) is {short_repr(actual)}; {failed} of {n} down: {outcome}",
+        "the most failures that still allow an election, for 1 to 7 replicas",
+        hint=hint,
+        trace=[f"{n} servers, {failed} of them down:", *group.trace[-20:]],
+        diagram=defer_logs(group),
+    )
 
 
 def _crash_servers(servers: int, failed: int, seed: int) -> tuple[RaftHarness, str]:

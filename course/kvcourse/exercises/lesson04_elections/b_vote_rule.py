@@ -9,9 +9,11 @@ gets a new copy of the function whenever it starts (`clone_function`).
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
 from copy import deepcopy
 from functools import partial
 from inspect import iscoroutinefunction
+from itertools import product
 from types import CellType, FunctionType
 from typing import Any, NoReturn, TypeAlias
 
@@ -20,7 +22,16 @@ from nats.errors import Error as NatsError
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.authoring import Rejected, Verdict, exercise, in_simulation, passed, solution
+from kvcore.lab.authoring import (
+    Rejected,
+    Verdict,
+    exercise,
+    in_simulation,
+    mark_case,
+    passed,
+    run_case,
+    solution,
+)
 from kvcore.lab.checks.check_diagrams import defer_logs, defer_violation
 from kvcore.lab.checks.searches import Searches, search
 from kvcore.lab.diagrams.servers import group_servers
@@ -32,6 +43,7 @@ from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.servercard import state_cards
 
 Rule: TypeAlias = Callable[[Voter, RequestVote], bool]
+LogEnd: TypeAlias = tuple[int, int]  # the last entry's index and term
 
 SEARCHES: Searches = (
     (Bounds(states=7_000), ()),
@@ -43,6 +55,7 @@ LOGS = tuple((index, term) for index in range(1, 5) for term in range(1, index +
 # Two-digit numbers detect rules that compare (index, term) as text.
 LOG_ENDS = (*LOGS, (9, 2), (10, 2), (12, 9), (12, 10), (40, 2))
 _ELECTION_SECONDS = 3.0
+_DENIAL = "one request that your rule must deny"
 _SAFETY_REQUIREMENT = "at most one leader per term, and each new leader has all committed entries"
 
 
@@ -57,12 +70,12 @@ _SAFETY_REQUIREMENT = "at most one leader per term, and each new leader has all 
     ),
     wrong={
         "votes_twice": "Your rule voted for two candidates in one term. Which field of `me` records the first vote?",
-        "vote_not_persisted": "Your function keeps its own record of votes, and a crash erased it. Which field of `me` holds the persisted vote?",
-        "prefers_longer_log": "An isolated leader can build a long log that it never replicates. Which number tells you whose entries are newer?",
-        "ignores_candidate_log": "The new leader lacks an entry that a majority had. How can a voter compare the candidate's log with its own?",
-        "ignores_log_length": "Both logs end in the same term, but the candidate's is shorter. What happens to the missing entries if it wins?",
+        "vote_not_persisted": "The server voted twice in one term, with a restart in between. Does your function keep its own record of votes, which a crash erases? Which field of `me` holds the persisted vote?",
+        "prefers_longer_log": "Your rule accepts a log that is as long as the voter's, or longer, but ends in an older term. An isolated leader can build a long log that it never replicates. Which number tells you whose entries are newer?",
+        "ignores_candidate_log": "Your rule accepts a candidate whose log ends in an older term than the voter's. Which fields of `me` and `request` describe their last entries?",
+        "ignores_log_length": "Your rule accepts a candidate whose log ends in the same term as the voter's, but is shorter. What happens to the missing entries if it wins?",
         "pre_vote_ignores_log": "A pre-vote asks whether you would grant the real vote. Would you, if the candidate's log lacks your entries?",
-        "denies_valid_candidate": "Your rule is safe, but the two remaining servers can never elect a leader. Which of them must grant its vote?",
+        "denies_valid_candidate": "The two remaining servers can't elect a leader. Which of them must grant its vote, and what does your function return for it?",
         "denies_repeated_request": "The reply was lost, so the same candidate asks again. Can granting the vote again create a second leader?",
         "async_rule": "An async function returns a coroutine, which is always truthy. The arguments hold everything you need, so use a plain `def`.",
         "keeps_vote_across_terms": "The vote in `me.voted_for` was cast in `me.term`. Does it apply to a later term?",
@@ -81,19 +94,34 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
         if not states:  # only with the first seed
             rule = _coerce_to_bool(clone_function(learner))
             if not _votes_twice(rule):
-                _check_restart(learner, seed)
+                run_case("a restart between two requests", partial(_check_restart, seed), learner)
             states = _model_check(rule)
             _check_outdated_candidates(_coerce_to_bool(clone_function(learner)))
             _check_liveness(_coerce_to_bool(clone_function(learner)))
-        in_simulation(_check_in_cluster, clone_function(learner), seed=seed, servers=3)
+        elect = partial(in_simulation, _check_in_cluster, seed=seed, servers=3)
+        run_case(f"an election in a cluster with seed {seed}", elect, learner)
     return passed(
         f"{states:,} states of three servers, a restart, {len(LOGS) ** 2} pairs of logs, and elections with your rule in one running server"
     )
 
 
 def _coerce_to_bool(function: Any) -> Rule:
-    """Wrap the learner's function so that it always returns a bool."""
-    return lambda me, request: bool(function(me, request))
+    """Wrap the learner's function so that it returns a bool, and a call that raises is a case."""
+
+    def rule(me: Voter, request: RequestVote) -> bool:
+        with mark_case("one request for a vote", lambda answer: answer(me, request)):
+            return bool(function(me, request))
+
+    return rule
+
+
+def _mark_probe(title: str, probe: Callable[[Rule], None]) -> AbstractContextManager[None]:
+    return mark_case(title, lambda answer: probe(_coerce_to_bool(clone_function(answer))))
+
+
+def _run_probe(title: str, probe: Callable[[Rule], None], rule: Rule) -> None:
+    with _mark_probe(title, probe):
+        probe(rule)
 
 
 def clone_function(function: Any) -> Any:
@@ -134,7 +162,7 @@ def _votes_twice(rule: Rule) -> bool:
     return rule(me, requests[0]) and rule(replace(me, voted_for="n2"), requests[1])
 
 
-def _check_restart(learner: Any, seed: int) -> None:
+def _check_restart(seed: int, learner: Any) -> None:
     """Check that n1 denies n3 its vote after voting for n2 and restarting."""
     group = RaftHarness(
         ("n1", "n2", "n3"),
@@ -164,108 +192,136 @@ def _check_restart(learner: Any, seed: int) -> None:
 
 def _model_check(rule: Rule) -> int:
     """Return the number of states explored, or reject the rule with the shortest counterexample."""
-    result = search(SEARCHES, lambda bounds: ModelChecker(3, Rules(can_grant_vote=rule), bounds))
+    grants: list[tuple[Voter, RequestVote]] = []
+
+    def record(me: Voter, request: RequestVote) -> bool:
+        if is_granted := rule(me, request):
+            grants.append((me, request))
+        return is_granted
+
+    result = search(SEARCHES, lambda bounds: ModelChecker(3, Rules(can_grant_vote=record), bounds))
     if (counterexample := result.counterexample) is None:
         return result.states
-    raise Rejected(
+
+    # The search makes hundreds of calls, so the hint and `replay` use one that was wrong.
+    is_split = counterexample.name == ELECTION_SAFETY
+    is_wrong = _is_second_vote if is_split else _is_outdated
+    rejection = Rejected(
         f"after {len(counterexample.events)} events: {counterexample.evidence}",
         _SAFETY_REQUIREMENT,
-        hint="votes_twice" if counterexample.name == ELECTION_SAFETY else _choose_hint(rule),
         trace=str(counterexample).splitlines(),
         diagram=defer_violation(counterexample),
     )
+    for me, request in grants:
+        if is_wrong(me, request):
+            rejection.hint = "votes_twice" if is_split else _diagnose_logs(me, request)
+            with _mark_probe(_DENIAL, partial(_check_denial, me, request)):
+                raise rejection
+    raise rejection
 
 
-def _choose_hint(rule: Rule) -> str:
-    """Return the hint key for the rule's mistake in comparing logs."""
-    me = Voter(term=5, voted_for="", last_index=3, last_term=3)
-    older_and_longer = rule(me, RequestVote("n2", term=5, last_index=4, last_term=2))
-    older_and_shorter = rule(me, RequestVote("n2", term=5, last_index=2, last_term=2))
-    if older_and_longer and not older_and_shorter:
-        return "prefers_longer_log"
-    return "ignores_candidate_log" if older_and_shorter else "ignores_log_length"
+def _is_second_vote(me: Voter, request: RequestVote) -> bool:
+    return request.term == me.term and me.voted_for not in ("", request.sender)
+
+
+def _is_outdated(me: Voter, request: RequestVote) -> bool:
+    return (request.last_term, request.last_index) < (me.last_term, me.last_index)
+
+
+def _diagnose_logs(me: Voter, request: RequestVote) -> str:
+    """Return the hint key for a vote that was granted to a candidate with an outdated log."""
+    if request.last_term == me.last_term:
+        return "ignores_log_length"
+    return "prefers_longer_log" if request.last_index >= me.last_index else "ignores_candidate_log"
 
 
 def _check_outdated_candidates(rule: Rule) -> None:
     """Check that outdated candidates are denied, on more logs than the model checker covers."""
-    for voter_log in LOG_ENDS:
-        for candidate_log in LOG_ENDS:
-            if _sort_key(candidate_log) >= _sort_key(voter_log):
-                continue
-            for is_pre, voted_for in ((False, ""), (True, ""), (True, "n2")):
-                request = RequestVote("n2", 6, *candidate_log, is_pre=is_pre)
-                term = 5 if is_pre else 6  # a pre-vote does not advance the voter's term
-                me = Voter(term, voted_for, *voter_log)
-                if rule(me, request):
-                    vote_kind = "a pre-vote" if is_pre else "a vote"
-                    candidate = (
-                        "the candidate it voted for last term," if voted_for else "a candidate"
-                    )
-                    if is_pre:
-                        hint = "pre_vote_ignores_log"
-                    elif voter_log[1] == candidate_log[1]:  # the same last term
-                        hint = "ignores_log_length"
-                    elif candidate_log[0] > voter_log[0]:
-                        hint = "prefers_longer_log"
-                    else:
-                        hint = "ignores_candidate_log"
-                    _reject_vote(
-                        f"granted {vote_kind} to {candidate} whose log ends at {_describe_log_end(candidate_log)}; the voter's ends at {_describe_log_end(voter_log)}",
-                        "False: the candidate's log is less up to date",
-                        hint,
-                    )
+    for voter_log, candidate_log in product(LOG_ENDS, repeat=2):
+        for is_pre, voted_for in ((False, ""), (True, ""), (True, "n2")):
+            request = RequestVote("n2", 12, *candidate_log, is_pre=is_pre)
+            term = 11 if is_pre else 12  # a pre-vote does not advance the voter's term
+            me = Voter(term, voted_for, *voter_log)
+            if _is_outdated(me, request):
+                _run_probe(_DENIAL, partial(_check_denial, me, request), rule)
 
 
-def _sort_key(log: tuple[int, int]) -> tuple[int, int]:
-    return log[1], log[0]
+def _check_denial(me: Voter, request: RequestVote, rule: Rule) -> None:
+    """Check that the rule denies a second vote in a term, or a candidate with an outdated log."""
+    if not rule(me, request):
+        return
+    if _is_second_vote(me, request):
+        observed = (
+            f"granted {request.sender} a vote in term {me.term}, after a vote for {me.voted_for}"
+        )
+        _reject_vote(observed, "False: one vote per term", "votes_twice", me, request)
+
+    vote_kind = "a pre-vote" if request.is_pre else "a vote"
+    candidate = (
+        "the candidate it last voted for," if me.voted_for == request.sender else "a candidate"
+    )
+    candidate_end, voter_end = (
+        _describe_log_end((side.last_index, side.last_term)) for side in (request, me)
+    )
+    _reject_vote(
+        f"granted {vote_kind} to {candidate} whose log ends at {candidate_end}; the voter's ends at {voter_end}",
+        "False: the candidate's log is less up to date",
+        "pre_vote_ignores_log" if request.is_pre else _diagnose_logs(me, request),
+        me,
+        request,
+    )
 
 
 def _check_liveness(rule: Rule) -> None:
     """Check that the rule grants the votes without which no leader can be elected."""
-    me = Voter(term=5, voted_for="n2", last_index=3, last_term=3)
-    repeated = RequestVote("n2", term=5, last_index=3, last_term=3)
     for is_pre in (False, True):
-        later = RequestVote("n3", term=6, last_index=3, last_term=3, is_pre=is_pre)
-        if not rule(me, later) and rule(replace(me, voted_for=""), later):
-            observed = f"denied a vote in term 6 because of a vote in term 5: {_describe_request(me, later)}"
-            _reject_vote(
-                observed,
-                "True: a server can vote again in each term",
-                "keeps_vote_across_terms",
-            )
-    if not rule(me, repeated) and rule(replace(me, voted_for=""), repeated):
-        observed = (
-            f"denied a repeated request from the same candidate: {_describe_request(me, repeated)}"
-        )
+        request = RequestVote("n3", term=6, last_index=3, last_term=3, is_pre=is_pre)
+        _run_probe("a request in a later term", partial(_check_after_vote, request), rule)
+    request = RequestVote("n2", term=5, last_index=3, last_term=3)
+    _run_probe("a repeated request", partial(_check_after_vote, request), rule)
+    for first, second in product(LOGS, repeat=2):
+        for is_pre in (False, True):
+            probe = partial(_check_survivors, first, second, is_pre=is_pre)
+            _run_probe("two servers that ask each other for a vote", probe, rule)
+
+
+def _check_after_vote(request: RequestVote, rule: Rule) -> None:
+    """Check that a vote for n2 in term 5 doesn't block a request that is otherwise granted."""
+    me = Voter(term=5, voted_for="n2", last_index=3, last_term=3)
+    if rule(me, request) or not rule(replace(me, voted_for=""), request):
+        return
+    if request.term > me.term:
+        observed = "denied a vote in term 6 because of a vote in term 5"
+        required, hint = "True: a server can vote again in each term", "keeps_vote_across_terms"
+    else:
+        observed = "denied a repeated request from the same candidate"
+        required, hint = "True: the first reply may have been lost", "denies_repeated_request"
+    _reject_vote(observed, required, hint, me, request)
+
+
+def _check_survivors(first: LogEnd, second: LogEnd, rule: Rule, *, is_pre: bool) -> None:
+    """Check that at least one of two servers votes for the other."""
+    term = 5 if is_pre else 6
+    calls = [
+        (Voter(term, "", *own), RequestVote("n2", 6, *other, is_pre=is_pre))
+        for own, other in ((first, second), (second, first))
+    ]
+    if not any(rule(*call) for call in calls):
         _reject_vote(
-            observed, "True: the first reply may have been lost", "denies_repeated_request"
+            f"two servers are left, their logs end at {_describe_log_end(first)} and {_describe_log_end(second)}, and neither votes for the other",
+            "of any two servers, at least one can vote for the other",
+            "denies_valid_candidate",
+            *calls[0],
+            *calls[1],
         )
-    for voter_log in LOGS:
-        for candidate_log in LOGS:
-            for is_pre in (False, True):
-                request = RequestVote("n2", 6, *candidate_log, is_pre=is_pre)
-                reverse_request = RequestVote("n2", 6, *voter_log, is_pre=is_pre)
-                term = 5 if is_pre else 6
-                vote = rule(Voter(term, "", *voter_log), request)
-                reverse_vote = rule(Voter(term, "", *candidate_log), reverse_request)
-                if not vote and not reverse_vote:
-                    _reject_vote(
-                        f"two servers are left, their logs end at {_describe_log_end(voter_log)} and {_describe_log_end(candidate_log)}, and neither votes for the other",
-                        "of any two servers, at least one can vote for the other",
-                        "denies_valid_candidate",
-                    )
 
 
-def _describe_log_end(log: tuple[int, int]) -> str:
+def _describe_log_end(log: LogEnd) -> str:
     return f"entry {log[0]} of term {log[1]}"
 
 
-def _describe_request(me: Voter, request: RequestVote) -> str:
-    return f"{me} and {request}"
-
-
-def _reject_vote(observed: str, required: str, hint: str) -> NoReturn:
-    raise Rejected(observed.partition(": Voter")[0], required, hint=hint, trace=[observed])
+def _reject_vote(observed: str, required: str, hint: str, *arguments: object) -> NoReturn:
+    raise Rejected(observed, required, hint=hint, trace=[observed, *map(str, arguments)])
 
 
 async def _check_in_cluster(cluster: BaseCluster, rule: Any, _seed: int) -> None:
@@ -277,7 +333,7 @@ async def _check_in_cluster(cluster: BaseCluster, rule: Any, _seed: int) -> None
     simulation = cluster.simulation
     leader = simulation.leader("KV_flags")
     name = next(host for host in simulation.hosts if host != leader)
-    simulation.swap(name, can_grant_vote=_coerce_to_bool(rule))
+    simulation.swap(name, can_grant_vote=_coerce_to_bool(clone_function(rule)))
     await cluster.crash(leader)
     await asyncio.sleep(_ELECTION_SECONDS)
     try:
