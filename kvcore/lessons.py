@@ -34,6 +34,7 @@ PARTS = {  # by the number of their first lesson
     "x1": "Extras",
 }
 _PRIVATE_PATH = re.compile(r"^kvcourse/|(^|/)(\.|__pycache__/)")
+_TRANSFER = re.compile(r"from kvcore\.lab import [\w, ]+|(un)?pack_work\(.*\)")
 
 
 class UnknownLessonError(LookupError):
@@ -84,6 +85,12 @@ def find_lesson(lesson_number: str, course: Path = COURSE) -> Path:
         return lesson
     choices = ", ".join(by_number)
     raise UnknownLessonError(f"There is no lesson {lesson_number!r}. Choose one of {choices}.")
+
+
+def list_prediction_ids(lesson: Path) -> list[str]:
+    """Return the IDs of the predictions that a lesson asks for."""
+    code = "\n".join("".join(cell["source"]) for cell in json.loads(lesson.read_bytes())["cells"])
+    return re.findall(r"""\bpredict\(\s*["']([^"']+)""", code)
 
 
 def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
@@ -158,7 +165,7 @@ def write_atomically(
     Raises:
         OSError: The file cannot be written. Its previous content is intact.
     """
-    temporary = target.with_name(f".{target.name}.part")
+    temporary = target.with_name(f".part.{target.name}")  # JupyterLite types a file by this suffix
     try:
         temporary.unlink(missing_ok=True)  # a leftover would keep its own mode
         temporary.touch(mode)
@@ -227,10 +234,10 @@ def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | N
     if not target.exists():
         _copy_without_outputs(source, target)
         return None
-    target_hash = hash_content(target.read_bytes())
-    if hash_content(source.read_bytes()) in (copied_hash, target_hash):
+    target_hashes = hash_variants(target.read_bytes())
+    if hash_content(source.read_bytes()) in (copied_hash, *target_hashes):
         return None
-    if target_hash == copied_hash:
+    if copied_hash in target_hashes:
         _copy_without_outputs(source, target)
         return f"{target}: updated (you had not edited it)"
     update = target.with_suffix(f".new{target.suffix}")
@@ -241,7 +248,7 @@ def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | N
 
 def _remove_update(update: Path, unedited_hash: str | None) -> None:
     """Delete a `.new` file, or back it up if the learner has worked in it."""
-    if update.exists() and hash_content(update.read_bytes()) != unedited_hash:
+    if update.exists() and unedited_hash not in hash_variants(update.read_bytes()):
         move_to_backup(update)
     update.unlink(missing_ok=True)
 
@@ -253,6 +260,24 @@ def hash_content(content: bytes) -> str:
         sources = [[cell["cell_type"], "".join(cell["source"])] for cell in cells]
         content = json.dumps(sources).encode()
     return hashlib.sha256(content).hexdigest()
+
+
+def hash_variants(content: bytes) -> set[str]:
+    """Hash a file as it is, and without the added cells that don't make a notebook edited.
+
+    Those are the cells that pack or unpack the work, and empty ones, such as Shift+Enter appends.
+    """
+    variants = [content]
+    with suppress(ValueError, KeyError, TypeError):  # not a notebook
+        cells = [it for it in json.loads(content)["cells"] if not _is_idle("".join(it["source"]))]
+        variants.append(json.dumps({"cells": cells}).encode())
+    return set(map(hash_content, variants))
+
+
+def _is_idle(source: str) -> bool:
+    statements = [it.strip() for it in re.split("[;\n]", source) if it.strip()]
+    is_transfer = "pack_work" in source and all(map(_TRANSFER.fullmatch, statements))
+    return not statements or is_transfer
 
 
 def remove_outputs(content: bytes) -> bytes:

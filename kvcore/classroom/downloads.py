@@ -16,13 +16,8 @@ from kvcore.classroom.students import (
     group_by,
     normalize_name,
 )
-from kvcore.classroom.submissions import (
-    READ_ERRORS,
-    SubmittedFile,
-    is_system_file,
-    list_files,
-    list_members,
-)
+from kvcore.classroom.submissions import is_system_file, list_files
+from kvcore.lab.work_archive.zip_members import READ_ERRORS, ListedFile, list_members
 from kvcore.lessons import EXAMPLES, EXTRAS, lessons
 from kvcore.structs import FrozenStruct
 
@@ -41,7 +36,7 @@ class Handin(FrozenStruct):
 
     student: Student
     entry: str
-    files: list[SubmittedFile]
+    files: list[ListedFile]
     version: int = 0
 
 
@@ -113,7 +108,7 @@ class Download(FrozenStruct):
             level = self._list_inner(level)
         return whole
 
-    def _list_top(self) -> list[SubmittedFile]:
+    def _list_top(self) -> list[ListedFile]:
         if self.path.is_dir():  # unlike a student's links, the instructor's are followed
             entries = (path for path in sorted(self.path.iterdir()) if path not in self.excluded)
             files = [file for entry in entries for file in list_files(entry, self.excluded)]
@@ -123,15 +118,13 @@ class Download(FrozenStruct):
         except zipfile.BadZipFile:
             raise GradingError(f"{self.path} is neither a folder nor a ZIP archive.") from None
 
-    def _list_inner(
-        self, files: list[SubmittedFile], *, is_root: bool = False
-    ) -> list[SubmittedFile]:
+    def _list_inner(self, files: list[ListedFile], *, is_root: bool = False) -> list[ListedFile]:
         """If there is only one entry, and no platform named it, return what it contains."""
         entries = group_by(files, _get_entry)
         if len(entries) != 1 or (not is_root and self._parse(*entries)):
             return []
         if all(len(file.path.parts) > 1 for file in files):
-            inner = [SubmittedFile(PurePosixPath(*it.path.parts[1:]), it.open) for it in files]
+            inner = [ListedFile(PurePosixPath(*it.path.parts[1:]), it.open) for it in files]
             return [file for file in inner if not is_system_file(file)]
         try:
             opener = files[0].open
@@ -139,7 +132,7 @@ class Download(FrozenStruct):
         except READ_ERRORS:  # it is one student's file, and its status will say what is wrong
             return []
 
-    def _list_archive(self, stream: IO[bytes]) -> list[SubmittedFile]:
+    def _list_archive(self, stream: IO[bytes]) -> list[ListedFile]:
         if isinstance(stream, zipfile.ZipExtFile):  # each seek would decompress it from the start
             packed, stream = stream, self.stack.enter_context(TemporaryFile())  # noqa: SIM115
             while chunk := packed.read(2**20):
@@ -148,7 +141,7 @@ class Download(FrozenStruct):
         members = list_members(zipfile.ZipFile(stream), PurePosixPath())
         return [file for file in members if not is_system_file(file)]
 
-    def _is_class(self, inner: list[SubmittedFile], outer: SubmittedFile) -> bool:
+    def _is_class(self, inner: list[ListedFile], outer: ListedFile) -> bool:
         """Return whether the only entry holds a class, rather than one student's work."""
         entries, name = group_by(inner, _get_entry), _get_id(outer)
         if _has_lesson(inner):
@@ -178,7 +171,7 @@ class Download(FrozenStruct):
         moodle = None if self.source == CANVAS else parse_moodle_name(entry)
         return moodle or parse_canvas_name(entry, self.numbers)
 
-    def _split(self, files: list[SubmittedFile]) -> list[Handin]:
+    def _split(self, files: list[ListedFile]) -> list[Handin]:
         handins = []
         by_student: dict[Student, list[tuple[str, PlatformName]]] = {}
         entries = group_by(files, _get_entry)
@@ -189,7 +182,7 @@ class Download(FrozenStruct):
                 handins.append(Handin(Student(_get_id(own[0])), entry, own))
         for student, names in by_student.items():
             renamed = [
-                SubmittedFile(PurePosixPath(original, *file.path.parts[1:]), file.open)
+                ListedFile(PurePosixPath(original, *file.path.parts[1:]), file.open)
                 for entry, name in names
                 for original in name.files
                 for file in entries[entry]
@@ -199,22 +192,22 @@ class Download(FrozenStruct):
         return handins
 
 
-def _get_entry(file: SubmittedFile) -> str:
+def _get_entry(file: ListedFile) -> str:
     return normalize_name(file.path.parts[0])
 
 
-def _get_id(file: SubmittedFile) -> str:
+def _get_id(file: ListedFile) -> str:
     """Return the name of the file's outermost folder, or else its own without the extension."""
     entry = _get_entry(file)
     return entry if len(file.path.parts) > 1 else PurePosixPath(entry).stem.removesuffix(".tar")
 
 
-def _has_lesson(files: list[SubmittedFile]) -> bool:
+def _has_lesson(files: list[ListedFile]) -> bool:
     """Return whether a lesson is among the entries, or a copy such as `NAME-Copy1.ipynb`."""
     stems = tuple(lesson.stem.lower() for lesson in lessons())
     names = (file.path.name.lower() for file in files if len(file.path.parts) == 1)
     return any(name.startswith(stems) and name.endswith(".ipynb") for name in names)
 
 
-def _has_work(files: list[SubmittedFile]) -> bool:
+def _has_work(files: list[ListedFile]) -> bool:
     return any(file.path.suffix.lower() in (".ipynb", ".zip") for file in files)

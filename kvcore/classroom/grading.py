@@ -165,8 +165,8 @@ def _grade_handin(
         submission = Submission(handin.files)
         selected = {lesson: submission.select(lesson) for lesson in options.lessons}
     problems = ["too large"] if submission.is_too_large else []
-    if submission.unreadable:
-        problems.append(f"unreadable ({_join_names(submission.unreadable)})")
+    if unreadable := submission.list_unreadable():
+        problems.append(f"unreadable ({_join_names(unreadable)})")
     results, feedback = {}, {}
     for lesson, submitted in selected.items():
         key = number(lesson)
@@ -208,8 +208,10 @@ def _grade_lesson(
         stage = GradingStage.FAILED if report.has_failed or is_inconclusive else GradingStage.GRADED
     if report.build_id == "" and not options.shared_builds:
         report.problems.add("no student ID")
-    if submitted.unused:
-        report.problems.add(f"unused ({_join_names(submitted.unused)})")
+    # A copy in the student's own folder matters only if it could earn more points.
+    is_complete = all(report.scores.get(key) == 1 for key in list_lesson_exercises(lesson))
+    if unused := submitted.unused + ([] if is_complete else submitted.set_aside):
+        report.problems.add(f"unused ({_join_names(unused)})")
     return stage, report
 
 

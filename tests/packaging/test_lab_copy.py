@@ -124,7 +124,7 @@ def test_full_disk_preserves_old_copy_until_next_update(folders, monkeypatch):
     assert (work / "01_put_get.ipynb").read_text() == "one"
     (notice,) = copy_lessons(work, course)
     assert "updated" in notice
-    assert not list(work.glob("*.part"))
+    assert not list(work.glob(".part.*"))
 
 
 def test_lesson_that_a_failed_save_emptied_is_left_for_jupyter_to_recover(folders):
@@ -160,7 +160,9 @@ def test_a_lesson_that_was_only_opened_counts_as_unchanged(folders):
     course, work = folders
     (course / "01_put_get.ipynb").write_text(notebook("old"))
     copy_lessons(work, course)
-    (work / "01_put_get.ipynb").write_text(notebook("old", kernel="Python 3.11.7"))
+    opened = json.loads(notebook("old", kernel="Python 3.11.7"))
+    opened["cells"].append({"cell_type": "code", "source": []})  # Shift+Enter in the last cell
+    (work / "01_put_get.ipynb").write_text(json.dumps(opened))
     (course / "01_put_get.ipynb").write_text(notebook("new"))
     notices = copy_lessons(work, course)
     assert len(notices) == 1

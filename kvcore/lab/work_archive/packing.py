@@ -1,0 +1,234 @@
+"""Pack a learner's folder into an archive that the grader can read in full."""
+
+import io
+import json
+import os
+import zipfile
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+
+from kvcore import limits
+from kvcore.lab import progress_file
+from kvcore.lab.checks.feedback import print_message
+from kvcore.lab.work_archive.layout import (
+    ARCHIVE,
+    CODE_SUFFIXES,
+    COURSE_SUBFOLDERS,
+    LESSON_NAME,
+    PROGRESS,
+    find_course_folder,
+    is_hidden,
+    is_store,
+    summarize_paths,
+)
+from kvcore.lab.work_archive.zip_members import READ_ERRORS
+from kvcore.lessons import (
+    HANDOUT_MARKER,
+    LICENSES,
+    MANIFEST,
+    read_manifest,
+    remove_outputs,
+    write_atomically,
+)
+
+_HEADER_BYTES = 200  # more than a ZIP archive needs per file, besides two copies of its name
+# Zipping an extracted archive again adds a folder each time.
+_MAX_DEPTH = limits.MAX_WORK_FOLDER_DEPTH - limits.MAX_WORK_ARCHIVE_DEPTH
+_OVER_LIMIT = (
+    f"over the limit of {limits.MAX_WORK_BYTES // 10**6} MB, {limits.MAX_WORK_FILES:,} files or "
+    f"{limits.MAX_WORK_SOURCE_CHARACTERS // 10**6} MB of code"
+)
+
+
+def pack_work(archive: str = ARCHIVE) -> None:
+    """Save the lessons, your own files and folders, and your progress to a ZIP archive.
+
+    The archive is written beside the lessons. It holds at most 100 MB and 2,000 files, and the
+    lessons have priority. Hidden files, servers' stores and earlier archives are skipped. A message
+    names everything else that is left out.
+
+    Raises:
+        FileExistsError: A file with that name exists, and is not an archive.
+        OSError: The archive cannot be written. An earlier one is left intact.
+
+    Example:
+        >>> pack_work()  # writes work.zip
+    """
+    folder = find_course_folder()
+    target = folder / archive
+    if target.suffix.lower() != ".zip" and target.exists() and not _is_work_archive(target):
+        raise FileExistsError(f"{archive} already exists, so choose a name such as {ARCHIVE}.")
+
+    selection = _Selection(folder, target)
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as packed:
+        for path, data in selection.contents.items():
+            packed.writestr(str(path), data)
+    try:
+        write_atomically(target, content.getvalue())
+    except OSError as error:
+        raise OSError(f"{archive} cannot be written: {error.strerror or error}.") from None
+    _report(archive, selection, folder)
+
+
+class _Selection:
+    """The files of a folder that fit into an archive.
+
+    Attributes:
+        contents: What to pack, most important first.
+        left_out: The paths that are not packed, by reason.
+    """
+
+    def __init__(self, folder: Path, archive: Path) -> None:
+        self.contents: dict[PurePosixPath, bytes] = {}
+        self.left_out: dict[str, list[PurePosixPath]] = defaultdict(list)
+        self._folder, self._archive = folder, archive
+        self._bytes_left = limits.MAX_WORK_BYTES - _HEADER_BYTES
+        self._characters_left = limits.MAX_WORK_SOURCE_CHARACTERS
+        self._with_outputs: dict[PurePosixPath, bytes] = {}
+
+        self._add(PurePosixPath(PROGRESS), json.dumps(progress_file.load_progress()).encode())
+        # Small files go first, so that one data set doesn't displace many notes.
+        files = sorted(self._walk(PurePosixPath()), key=lambda it: (_rank(it[0]), it[1], it[0]))
+        for path, size in files:
+            if not _is_beside_lessons(path):
+                self._add_outputs()
+            self._add_file(path, size)
+        self._add_outputs()
+
+    def _walk(self, path: PurePosixPath) -> Iterator[tuple[PurePosixPath, int]]:
+        """Yield the path and size of each file that may be packed."""
+        file = self._folder / path
+        try:
+            if reason := _find_obstacle(path, file):
+                self.left_out[reason].append(path)
+            elif not file.is_dir():
+                yield path, file.stat().st_size
+            elif not is_store(path.name, names := os.listdir(file)) or not path.parts:  # noqa: PTH208
+                for name in names:
+                    if not self._is_skipped(path / name, names):
+                        yield from self._walk(path / name)
+        except OSError:
+            self.left_out["unreadable"].append(path)
+
+    def _is_skipped(self, path: PurePosixPath, siblings: list[str]) -> bool:
+        if path.name == MANIFEST:  # the grader would take a backup folder for a course folder
+            return len(path.parts) > 1 and HANDOUT_MARKER not in siblings
+        if str(path) == LICENSES:  # the destination has its own
+            return True
+        file = self._folder / path
+        is_archive = path.suffix.lower() == ".zip" and _is_work_archive(file)
+        return is_hidden(path.name) or file == self._archive or is_archive
+
+    def _add_file(self, path: PurePosixPath, size: int) -> None:
+        is_notebook = path.suffix.lower() == ".ipynb" and _is_beside_lessons(path)
+        is_full = len(self.contents) >= limits.MAX_WORK_FILES
+        if is_full or (size > self._bytes_left and not is_notebook):
+            self.left_out[_OVER_LIMIT].append(path)
+            return
+        try:
+            content = (self._folder / path).read_bytes()
+        except OSError:
+            self.left_out["unreadable"].append(path)
+            return
+
+        # Outputs come later, so that those of one lesson cannot displace another's answers.
+        essential = min(content, remove_outputs(content), key=len) if is_notebook else content
+        if self._add(path, essential) and essential is not content:
+            self._with_outputs[path] = content
+
+    def _add(self, path: PurePosixPath, content: bytes) -> bool:
+        cost, characters = _count_bytes(path, content), _count_source(path, content)
+        if cost > self._bytes_left or characters > self._characters_left:
+            self.left_out[_OVER_LIMIT].append(path)
+            return False
+        self.contents[path] = content
+        self._bytes_left -= cost
+        self._characters_left -= characters
+        return True
+
+    def _add_outputs(self) -> None:
+        for path, content in self._with_outputs.items():
+            cost = _count_bytes(path, content) - _count_bytes(path, self.contents[path])
+            if cost > self._bytes_left:
+                self.left_out["only the outputs, which are too large"].append(path)
+            else:
+                self.contents[path] = content
+                self._bytes_left -= cost
+        self._with_outputs.clear()
+
+
+def _find_obstacle(path: PurePosixPath, file: Path) -> str:
+    """Return why a file or folder cannot be packed, or "" if it can."""
+    if not path.parts:
+        return ""
+    # A link can lead to private files, so only one to a notebook or module is followed.
+    if file.is_symlink() and not (path.suffix in CODE_SUFFIXES and file.is_file()):
+        return "a link"
+    if "\\" in path.name or not _is_unicode(path.name) or str(path) == PROGRESS:
+        return "needs another name"
+    if len(path.parts) > _MAX_DEPTH:
+        return "too many folders deep"
+    if file.is_dir():
+        return "a Python environment" if (file / "pyvenv.cfg").exists() else ""
+    if path.suffix.lower() == ".zip":  # the grader would read it as more of the student's work
+        return "a ZIP archive; extract it to pack its files"
+    return "" if file.is_file() else "unreadable"
+
+
+def _is_unicode(name: str) -> bool:
+    return name == name.encode(errors="replace").decode()
+
+
+def _is_work_archive(file: Path) -> bool:
+    with suppress(*READ_ERRORS):
+        if file.is_file():  # a named pipe would block
+            with zipfile.ZipFile(file) as archive:
+                return any(PurePosixPath(name).name == PROGRESS for name in archive.namelist())
+    return False
+
+
+def _is_beside_lessons(path: PurePosixPath) -> bool:
+    """Return whether a path is a manifest, or code in one of the course's own folders."""
+    is_code = path.suffix.lower() in CODE_SUFFIXES or path.name in (MANIFEST, HANDOUT_MARKER)
+    return is_code and str(path.parent) in (".", *COURSE_SUBFOLDERS)
+
+
+def _rank(path: PurePosixPath) -> tuple[bool, bool, int]:
+    is_lesson = bool(LESSON_NAME.fullmatch(path.name)) or path.name == MANIFEST
+    return not _is_beside_lessons(path), not is_lesson, len(path.parts)
+
+
+def _count_bytes(path: PurePosixPath, content: bytes) -> int:
+    """Return the most that the grader reads for a file: once packed and, unless data, unpacked."""
+    packed = len(content) + len(content) // 1000 + _HEADER_BYTES + 2 * len(str(path).encode())
+    is_read = path.suffix.lower() in CODE_SUFFIXES or path.name == MANIFEST
+    return packed + len(content) * is_read
+
+
+def _count_source(path: PurePosixPath, content: bytes) -> int:
+    if path.suffix.lower() == ".ipynb":
+        with suppress(ValueError, KeyError, TypeError):  # not a notebook
+            return sum(len("".join(cell["source"])) + 1 for cell in json.loads(content)["cells"])
+    return len(content) if path.suffix.lower() in CODE_SUFFIXES else 0
+
+
+def _report(archive: str, selection: _Selection, folder: Path) -> None:
+    known = {PROGRESS, *read_manifest(folder)}
+    paths = [path for path in selection.contents if not path.name.startswith(".")]
+    notebooks = {path for path in paths if path.suffix == ".ipynb" and _is_beside_lessons(path)}
+    own = [path for path in paths if path not in notebooks and str(path) not in known]
+    print_message(f"{archive} has {len(notebooks)} notebooks and your progress.")
+    if own:
+        print_message(f"It also has {summarize_paths(own)}.")
+    for reason, left_out in sorted(selection.left_out.items()):
+        print_message(f"Not in {archive} ({reason}): {summarize_paths(left_out)}.")
+
+    argument = "" if archive == ARCHIVE else repr(Path(archive).name)
+    print_message(
+        "Unsaved edits are not included. If you have any, choose File > Save All and pack again.\n"
+        f"To continue elsewhere, download {archive} from the file browser, upload it beside the "
+        f"lessons there, and run:\nfrom kvcore.lab import unpack_work; unpack_work({argument})"
+    )

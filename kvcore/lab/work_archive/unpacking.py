@@ -1,0 +1,155 @@
+"""Restore an archive into a course folder, without losing an edit from either side."""
+
+import glob
+import re
+from collections import defaultdict
+from itertools import count
+from pathlib import Path, PurePosixPath
+
+from kvcore.lab import progress_file
+from kvcore.lab.checks.feedback import print_message
+from kvcore.lab.work_archive.layout import ARCHIVE, LESSON_NAME, find_course_folder, summarize_paths
+from kvcore.lab.work_archive.reading import PackedWork, read_work
+from kvcore.lessons import FLEET, hash_variants, read_manifest, write_atomically
+
+# The start of each hash that a course file had in a release. Archives from before 0.7.0 have no
+# manifest, and the browser's manifest doesn't know a lesson that was saved before a site update.
+RELEASED_HASHES = Path(__file__).with_name("released_hashes.txt")
+HASH_CHARACTERS = 16
+_BACKUP_MARK = re.compile(r"(\.old-\d+)+(?=(\.[^.]*)?$)")
+
+
+def unpack_work(archive: str = ARCHIVE) -> None:
+    """Restore files and progress from an archive that `pack_work` wrote.
+
+    A lesson without edits never replaces one with edits. If both have edits, the one in the folder
+    is backed up, for example as `NAME.old-1.ipynb`. After an interruption, run this again.
+
+    Raises:
+        FileNotFoundError: The archive is not beside the lessons.
+        ValueError: The archive is corrupt, encrypted or too large. Nothing has changed.
+
+    Example:
+        >>> unpack_work()  # reads work.zip
+    """
+    folder = find_course_folder()
+    # A browser names a second download `work (1).zip` or `work-2.zip`.
+    others = [path.name for path in sorted(folder.glob("work?*.zip"))] if archive == ARCHIVE else []
+    if len(others) == 1 and not (folder / archive).exists():
+        archive = others.pop()
+    calls = " or ".join(f"unpack_work({name!r})" for name in others)
+    if not (folder / archive).is_file():
+        advice = f"run {calls}" if calls else "upload the ZIP file there with the file browser"
+        raise FileNotFoundError(f"There is no file {archive} beside the lessons, so {advice}.")
+
+    work = read_work(folder / archive)
+    restore = _Restore(folder, work)
+    try:
+        for progress in work.progress:
+            progress_file.merge_progress(progress)
+        for path, content in work.files:
+            restore.add(path, content)
+    except KeyboardInterrupt:
+        print_message("The restore is incomplete. Run it again to finish it.")
+        raise
+    finally:
+        restore.report(archive, has_progress=bool(work.progress))
+    if calls:
+        print_message(f"If you meant another archive, run {calls}.")
+
+
+class _Restore:
+    """Writes an archive's files to a folder, and remembers what happened to each."""
+
+    def __init__(self, folder: Path, work: PackedWork) -> None:
+        self._folder = folder.resolve()
+        self._packed = {self._folder / path for path, _ in work.files}
+        hashes = {*work.copied_hashes, *map(str, read_manifest(folder).values())}
+        self._unedited = {it[:HASH_CHARACTERS] for it in hashes}
+        self._unedited.update(RELEASED_HASHES.read_text("ascii").split())
+
+        self._added: list[PurePosixPath] = []
+        self._replaced: list[PurePosixPath] = []
+        self._notes: list[str] = []
+        self._left_out: dict[str, list[PurePosixPath]] = defaultdict(list)
+        for path in work.left_out:
+            self._left_out["a link, unreadable, or outside the course folder"].append(path)
+
+    def add(self, path: PurePosixPath, content: bytes) -> None:
+        """Restore one file. A failure is noted, so that the other files are still restored."""
+        target = self._folder / path
+        try:
+            if target.parent.resolve().is_relative_to(self._folder):
+                self._merge(path, target, content)
+            else:  # through a link, or to a drive on Windows
+                self._left_out["would be outside the course folder"].append(path)
+        except OSError as error:
+            self._left_out[error.strerror or str(error)].append(path)
+
+    def _merge(self, path: PurePosixPath, target: Path, content: bytes) -> None:
+        is_backup = bool(_BACKUP_MARK.search(path.name))
+        if not target.exists():
+            # The browser edition omits the fleet, and 0.6.9 made backups of unedited lessons.
+            if not ((is_backup or path.is_relative_to(FLEET)) and self._is_unedited(content)):
+                target.parent.mkdir(parents=True, exist_ok=True)
+                write_atomically(target, content)
+                self._added.append(path)
+            return
+
+        present, mode = target.read_bytes(), target.stat().st_mode & 0o777
+        if hash_variants(present) & hash_variants(content):
+            if not (LESSON_NAME.fullmatch(path.name) and _adds_outputs(content, present)):
+                return
+        elif self._is_unedited(content):
+            return
+        elif is_backup:  # each side has numbered its own backups
+            if backup := self._back_up(target, content, mode):
+                self._added.append(path.with_name(backup.name))
+            return
+        elif not self._is_unedited(present) and (backup := self._back_up(target, present, mode)):
+            self._notes.append(f"{path} had other edits here. They are now in {backup.name}.")
+        if not self._replaced:  # an autosave can open that dialog before the restore ends
+            print_message('If JupyterLab reports "File Changed", choose Revert.')
+        write_atomically(target, content, mode=mode)
+        self._replaced.append(path)
+
+    def _is_unedited(self, content: bytes) -> bool:
+        return any(it[:HASH_CHARACTERS] in self._unedited for it in hash_variants(content))
+
+    def _back_up(self, file: Path, content: bytes, mode: int) -> Path | None:
+        """Write a new backup and return it, unless one already has this content.
+
+        The file itself is not renamed, because its open tab in JupyterLite would follow it.
+        """
+        file = file.with_name(_BACKUP_MARK.sub("", file.name))
+        pattern = f"{glob.escape(file.stem)}.old-*{glob.escape(file.suffix)}"
+        if any(it.read_bytes() == content for it in file.parent.glob(pattern)):
+            return None
+        names = (file.with_name(f"{file.stem}.old-{n}{file.suffix}") for n in count(1))
+        backup = next(it for it in names if not it.exists() and it not in self._packed)
+        write_atomically(backup, content, mode=mode)
+        return backup
+
+    def report(self, archive: str, *, has_progress: bool) -> None:
+        """Print what was restored, what was not, and which tabs are out of date."""
+        if restored := summarize_paths([*self._added, *self._replaced]):
+            print_message(f"Restored from {archive}: {restored}.")
+        elif not self._left_out:
+            print_message(f"This folder already has all the edits in {archive}.")
+        if has_progress:
+            print_message("Your progress is restored.")
+        for note in self._notes:
+            print_message(note)
+        for reason, paths in self._left_out.items():
+            print_message(f"Not restored ({reason}): {summarize_paths(paths)}.")
+        if self._replaced:
+            print_message(
+                "If one of these is open, go to its tab and choose File > Reload from Disk: "
+                f"{summarize_paths(self._replaced)}."
+            )
+
+
+def _adds_outputs(content: bytes, present: bytes) -> bool:
+    """Return whether only the packed copy of a notebook has been run."""
+    has_outputs = b'"output_type"'
+    return has_outputs in content and has_outputs not in present

@@ -1,0 +1,10 @@
+"""Record the hashes of the course's files at a release, so that `unpack_work` knows them later."""
+
+from kvcore.lab.work_archive.unpacking import HASH_CHARACTERS, RELEASED_HASHES
+from kvcore.lessons import COURSE, hash_content, list_learner_files
+
+if __name__ == "__main__":
+    hashes = {hash_content(path.read_bytes()) for path in list_learner_files(COURSE)}
+    lines = RELEASED_HASHES.read_text("ascii").splitlines()
+    if new := {it[:HASH_CHARACTERS] for it in hashes} - set(" ".join(lines).split()):
+        RELEASED_HASHES.write_text("\n".join([*lines, " ".join(sorted(new)), ""]), "ascii")
