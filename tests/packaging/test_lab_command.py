@@ -71,12 +71,20 @@ def test_edit_opens_the_original(launch):
     assert f"--ServerApp.root_dir={COURSE}" in launch.command
 
 
-def test_fresh_resets_a_lesson_without_opening_jupyterlab(launch):
+def test_fresh_resets_a_lesson_without_opening_jupyterlab(launch, monkeypatch, capsys):
+    monkeypatch.delenv("KVCOURSE_PROGRESS", raising=False)
     assert app(["lab", "mine", "--copy-only"]) == 0
     lesson = Path("mine", FIRST_LESSON)
     original = lesson.read_bytes()
     lesson.write_text("my answer", encoding="utf-8")
+    progress = Path("mine/.progress.json")
+    kept = {"version": 1, "exercises": {"00a": {"attempts": 2}}, "predictions": {"01.bytes": "a"}}
+    predictions = {"00.leader": "hello", "00.timeout": "bye", "01.bytes": "a"}
+    progress.write_text(json.dumps(kept | {"predictions": predictions}), encoding="utf-8")
+
     assert app(["lab", "mine", "--fresh", "00"]) == 0
+    assert json.loads(progress.read_bytes()) == kept
+    assert "Reload Notebook from Disk" in capsys.readouterr().out
     assert lesson.read_bytes() == original
     assert lesson.with_suffix(".old-1.ipynb").read_text() == "my answer"
     assert launch.command is None
