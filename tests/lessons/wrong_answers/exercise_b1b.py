@@ -20,6 +20,7 @@ StoreIgnoresExpectedZero = edit("treats_zero_as_none", "expected is not None", "
 StoreRejectsUnconditionalPut = edit("treats_none_as_condition", "expected is not None", "True")
 
 StoreRaisesWrongException = edit("wrong_exception_type", ERROR, 'ValueError("wrong revision")')
+StoreReturnsLastRevision = edit("returns_exception", f"raise {ERROR}", "return revision")
 StoreReportsExpectedAsLastRevision = edit(
     "wrong_revision_in_error", ERROR, "WrongRevision(expected)"
 )

@@ -1,7 +1,15 @@
 """Wrong answers to exercise b2a."""
 
+from functools import partial
+
 from kvcourse.exercises.build2_log.a_append_and_replay import LogLengthPrefix
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import edit_solution, wrong_answer
+
+edit = partial(edit_solution, "b2a")
+WRITE = "self.file.write(len(record).to_bytes(4) + record)"
+
+LogOmitsLastRecord = edit("reads_from_memory", "return records", "return records[:-1]")
+LogWritesTwice = edit("duplicates_records", WRITE, f"{WRITE}; {WRITE}")
 
 
 @wrong_answer(hint="uses_separator")
