@@ -30,9 +30,9 @@ from kvcourse.exercises.build3_replication.run_schedule import (
         "swaps_message_fields": "Is each value in its place? AppendEntries(me, term, previous_index, previous_term, entries, commit)",
         "ignores_append_reply": "The follower reported its progress. What must on_append_reply update so that the next message continues from there?",
         "wrong_previous_index": "The first entry to send is next[follower], and `previous_index` is the index before it. Which of the two is off? Remember that log[0] is entry 1.",
-        "skips_entries": "The follower lacks more than one entry. From which index do you send?",
+        "skips_entries": "The follower still lacks an entry after two heartbeats. Does the leader send every entry from next[follower] onward, and does the follower append each one?",
         "sends_no_reply": "The leader is waiting for an AppendReply. Where do you send it?",
-        "wrong_reply_index": "Reply with the last index at which your log matches the leader's, not with the number of entries.",
+        "wrong_reply_index": "Append the entries first. Then reply with is_success=True, and the last index at which your log matches the leader's.",
     },
     compare="One compares each entry's index with the log's length. The other slices off the entries that it already has.",
 )
@@ -92,7 +92,10 @@ def _check_follower(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarn
     replies = [msg for msg in group.pending("b", "a") if isinstance(msg, AppendReply)]
     required = f"an AppendReply with is_success=True and index={last}"
     expect(bool(replies), "b receives entries but does not reply", required, "sends_no_reply")
-    observed = f"b replies with is_success={replies[0].is_success} and index={replies[0].index}"
+    observed = (
+        f"b receives entry {last}; its log then ends at {group['b'].last_index}, "
+        f"and it replies with is_success={replies[0].is_success} and index={replies[0].index}"
+    )
     expect(
         (replies[0].is_success, replies[0].index) == (True, last),
         observed,

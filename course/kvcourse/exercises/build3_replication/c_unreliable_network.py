@@ -1,6 +1,6 @@
 """Exercise b3c: replicas converge despite restarts and lost, delayed or duplicated messages."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from kvcore.lab.authoring import Verdict, exercise, passed, solution
@@ -14,6 +14,7 @@ from kvcourse.exercises.build3_replication.run_schedule import (
     Schedule,
     combine_schedules,
     expect,
+    run_in_groups,
     run_schedules,
 )
 
@@ -121,7 +122,13 @@ def _check_monotonic_commit(factory: Callable[..., Any], seed: int) -> Iterator[
     after = group.consensus("b").commit
     observed = f"b's commit was {before}, a delayed message arrived, and now it is {after}"
     expect(after >= before, observed, f"{before}, as before", "commit_index_decreases")
-    group = RaftHarness("abcde", factory, seed=seed, peers=Reference)
+    yield from run_in_groups(_check_leader_restart, ["abcde"], factory, seed)
+
+
+def _check_leader_restart(
+    factory: Callable[..., Any], seed: int, names: Sequence[str]
+) -> Iterator[RaftHarness]:
+    group = RaftHarness(names, factory, seed=seed, peers=Reference)
     yield group
     group.restart("a")
     before = group.consensus("a").commit

@@ -164,6 +164,9 @@ def _list_mistakes(step: ServerStep, message: Message) -> Iterator[tuple[str, st
             observed = f"an AppendEntries with previous_index={previous}"
             if entries and (first := entries[0].index) != previous + 1:
                 yield f"{observed} and entries from {first}", "entries directly after that index"
+            if 0 < previous <= log.last_index and message.previous_term != log.term(previous):
+                required = f"previous_term={log.term(previous)}, the term of its entry {previous}"
+                yield f"{observed} and previous_term={message.previous_term}", required
         case AppendReply(), AppendEntries() as request if request.term == step.after.hard.term:
             yield from _list_reply_mistakes(step, request, message)
 

@@ -64,8 +64,6 @@ class Replica(RaftMemberBase):
     def on_timer(self, now: Nanos) -> None:
         """Send heartbeats if this server is the leader; otherwise call `on_timeout`."""
         if self.leader == self.me:
-            if not self.next:
-                raise RuntimeError("call self.become_leader(now) instead of setting self.leader")
             self.timer = now + HEARTBEAT
             for follower in self.others:
                 self._send_entries(follower)
@@ -88,6 +86,8 @@ class Replica(RaftMemberBase):
     # Log replication.
 
     def _send_entries(self, follower: str) -> None:
+        if not self.next:
+            raise RuntimeError("call self.become_leader(now) instead of setting self.leader")
         previous = self.next[follower] - 1
         entries = tuple(self.log[previous : previous + _MAX_BATCH_ENTRIES])
         term = self.log[previous - 1].term
