@@ -10,7 +10,10 @@ from contextlib import suppress
 
 from nats.js.errors import KeyWrongLastSequenceError
 
-from kvcourse.exercises.extra1_multi_key.a_multi_key_update import save_with_random_version
+from kvcourse.exercises.extra1_multi_key.a_multi_key_update import (
+    load_with_random_version,
+    save_with_random_version,
+)
 from tests.support.wrong_answers import WrongAnswer, wrong_answer
 
 
@@ -223,3 +226,27 @@ async def save_returns_none_after_timeout(kv, html, css, revision):
 async def save_puts_first_pointer(kv, html, css, revision):
     save = save_with_random_version if revision else save_puts_pointer
     return await save(kv, html, css, revision)
+
+
+@wrong_answer(hint="mishandles_rejection", part="save_page")
+async def save_returns_none_if_stale(kv, html, css, revision):
+    if revision and (await kv.get("current")).revision != revision:
+        return None
+    return await save_with_random_version(kv, html, css, revision)
+
+
+async def save_after_a_pause(kv, html, css, revision):
+    """A correct save, during whose pause a load with a timeout can't be held back."""
+    await asyncio.sleep(2)  # virtual time
+    return await save_with_random_version(kv, html, css, revision)
+
+
+async def _load_with_later_revision(kv):
+    async with asyncio.timeout(1):
+        html, css, _ = await load_with_random_version(kv)
+        return html, css, (await kv.get("current")).revision
+
+
+timeout_hides_second_read = WrongAnswer(
+    (save_after_a_pause, _load_with_later_revision), "rereads_pointer"
+)

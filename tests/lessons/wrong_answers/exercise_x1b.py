@@ -121,3 +121,11 @@ async def outcome_of_fences_with_placeholder(kv, key, my_value, revision):
     if (await kv.get(key)).revision == revision:
         await kv.update(key, b"canceled", last=revision)
     return await outcome_of_read(kv, key, my_value, revision)
+
+
+@wrong_answer(hint="overlooks_own_write")
+async def outcome_of_denies_successful_retry(kv, key, my_value, revision):
+    if (await kv.get(key)).revision == revision:
+        await kv.update(key, my_value, last=revision)
+        return "not done"
+    return await outcome_of_read(kv, key, my_value, revision)

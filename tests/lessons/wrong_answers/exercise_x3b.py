@@ -14,6 +14,7 @@ at_append_waits_for_one_follower = edit(
     "waits_for_one_follower", RESULT, "sorted(matches, reverse=True)[1]"
 )
 at_append_assumes_leader_is_listed_first = edit("assumes_leader_position", RESULT, "matches[0]")
+at_append_assumes_leader_is_in_the_middle = edit("", RESULT, "matches[2]")
 at_append_requires_all_voters = edit("waits_for_all_replicas", RESULT, "max(commit, min(matches))")
 at_append_never_commits = edit("commits_too_little", RESULT, "commit")
 at_append_commits_beyond_log = edit("commits_beyond_log", RESULT, "log.last_index + 1")

@@ -14,7 +14,9 @@ may_serve_read_ignores_term = edit("serves_before_own_commit", RESULT, HAS_QUORU
 
 may_serve_read_counts_any_earlier_round = edit("counts_earlier_round", ">= read_round", "> 0")
 may_serve_read_ignores_later_rounds = edit("ignores_later_round", ">= read_round", "== read_round")
-may_serve_read_needs_a_later_round = edit("waits_for_all_replicas", ">= read_round", "> read_round")
+may_serve_read_needs_a_later_round = edit(
+    "refuses_unanimous_round", ">= read_round", "> read_round"
+)
 
 may_serve_read_requires_all_voters = edit(
     "waits_for_all_replicas", HAS_QUORUM, "confirmations == len(confirmed)"

@@ -5,6 +5,7 @@ acknowledged writes with the final log.
 """
 
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 from kvcore.lab.authoring import (
@@ -14,6 +15,7 @@ from kvcore.lab.authoring import (
     exercise,
     from_numpy,
     grade_quiz,
+    mark_case,
     passed,
     short_repr,
     solution,
@@ -21,7 +23,7 @@ from kvcore.lab.authoring import (
 from kvcore.lab.checks.check_diagrams import DeferredDiagram
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log
-from kvcourse.exercises.extra3_raft_rules.commit_trial import Rule, try_rule
+from kvcourse.exercises.extra3_raft_rules.commit_trial import Rule, RuleTrial, try_rule
 
 _RULES = ("one vote per term", "majority commit", "own-term commit", "log matching")
 
@@ -57,7 +59,7 @@ _TERM, _COMMIT = 2, 3
     names=("at_append", "violated"),
     seeds=3,
     hints=(
-        "A correct leader waits for a majority, but yours waits for no follower. Which number in `matches` is its own?",
+        "A correct leader waits for a majority, but yours must wait for no follower. Which number in `matches` is its own?",
         "`matches` includes the leader, and no follower is ahead of it. The violated rule is the condition that your function no longer tests.",
         "Return max(matches) or log.last_index. That violates `majority commit`. The follower that truncates its log is following Raft.",
     ),
@@ -84,15 +86,8 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     first_seed = 0
     diagram: DeferredDiagram | None = None
     for seed in seeds:
-        trial = try_rule(at_append, seed)
-        if not trial.has_lost_writes:
-            raise Rejected(
-                f"the put at the isolated leader was {trial.put_outcome}, and no acked write was lost",
-                "a rule that loses an acked write",
-                hint="waits_for_majority",
-                trace=trial.lines(),
-                diagram=trial.draw,
-            )
+        with mark_case(f"the partition with seed {seed}", partial(_lose_write, seed=seed)):
+            trial = _lose_write(learner, seed)
         trace = trace or tuple(trial.lines())
         first_seed = first_seed or seed
         diagram = diagram or trial.draw
@@ -108,12 +103,27 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     )
 
 
+def _lose_write(learner: Any, seed: int) -> RuleTrial:
+    at_append, _ = learner
+    trial = try_rule(at_append, seed)
+    if not trial.has_lost_writes:
+        raise Rejected(
+            f"the put at the isolated leader was {trial.put_outcome}, and no acked write was lost",
+            "a rule that loses an acked write",
+            trace=trial.lines(),
+            diagram=trial.draw,
+        )
+    return trial
+
+
 def _check_fixed_inputs(rule: Rule) -> None:
     """Call the rule directly, for a leader with 7 entries in the middle of `matches`."""
     required = "7: the leader's last index, without waiting for followers"
+    results = []
     for others in ((3, 3, 3, 3), (7, 3, 3, 3), (7, 7, 3, 3)):
         matches = (*others[:2], 7, *others[2:])
         actual = from_numpy(rule(matches, _LOG, _TERM, _COMMIT))
+        results.append(actual)
         if type(actual) is int and actual == _LOG.last_index:
             if others == (3, 3, 3, 3):
                 return
@@ -123,7 +133,7 @@ def _check_fixed_inputs(rule: Rule) -> None:
                 and rule((3, 7, 7, 3, 3), _LOG, _TERM, _COMMIT) != actual
             ):
                 hint = "assumes_leader_position"
-            observed = f"with {matches} it commits {actual}, with (3, 3, 7, 3, 3) only {_COMMIT}"
+            observed = f"with {matches} it commits {actual}, with (3, 3, 7, 3, 3) only {results[0]}"
             raise Rejected(observed, required, hint=hint)
         if type(actual) is not int:
             raise Rejected(
