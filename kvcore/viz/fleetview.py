@@ -24,6 +24,7 @@ _LEFT, _NAME_WIDTH, _RIGHT, _TOP, _ROW = 16, 34, 16, 70, 16
 _BASELINES = (44, 58)  # of the event labels
 _MAX_TICKS = 8
 _CRASHED = "watcher crashed"
+_ROW_NOTE = "one row per service"
 _VERSION_STYLES = ("boxed", "leader", "client", "candidate")  # in the order in which they appear
 
 
@@ -60,19 +61,21 @@ def fleet_view(
     faults: Mapping[str, tuple[float, float]] | None = None,
     crashes: Mapping[str, float] | None = None,
     alt: str = "",
+    max_width: int = WIDTH,
 ) -> Picture:
     """Draw the version and health of each service over time.
 
     `events` maps times to labels. `faults` maps labels to (start, end). `crashes` maps services to
-    the time when their watcher crashed. Times are in seconds.
+    the time when their watcher crashed. Times are in seconds. A `max_width` in pixels narrows the
+    diagram for a small screen, and keeps the size of its text.
     """
     event_labels = dict(events or {})
     fault_spans = dict(faults or {})
     crashes = crashes or {}
-    scale = (WIDTH - _LEFT - _NAME_WIDTH - _RIGHT) / (until or 1)
+    canvas = Canvas(min(max_width, WIDTH))
+    scale = (canvas.width - _LEFT - _NAME_WIDTH - _RIGHT) / (until or 1)
     versions = _assign_version_styles(runs)
 
-    canvas = Canvas()
     canvas.text(_LEFT, 22, title, "big")
     rules = sorted(_to_x(seconds, scale) for seconds in event_labels)
     bottom = float(_TOP + len(runs) * _ROW)
@@ -89,12 +92,12 @@ def fleet_view(
     _draw_events(canvas, event_labels, scale, bottom)
     bottom = _draw_faults(canvas, fault_spans, scale, bottom)
     _draw_axis(canvas, until, scale, bottom)
-    _draw_legend(canvas, runs, versions, bottom + 40, has_crashes=bool(crashes))
+    bottom = _draw_legend(canvas, runs, versions, bottom + 40, has_crashes=bool(crashes))
 
     description = alt or _build_alt_text(title, runs, until)
     description += f" Crashed watchers: {len(crashes)}." if crashes else ""
     return Picture(
-        canvas.render(bottom + 50, title, description),
+        canvas.render(bottom + 10, title, description),
         description,
         _build_table(runs, event_labels, fault_spans, crashes),
     )
@@ -164,11 +167,11 @@ def _draw_crash(canvas: Canvas, span: tuple[float, float], y: float) -> None:
 
 
 def _draw_events(canvas: Canvas, events: Mapping[float, str], scale: float, bottom: float) -> None:
-    labels = Labels(canvas, _LEFT + _NAME_WIDTH, WIDTH - _RIGHT)
+    labels = Labels(canvas, _LEFT + _NAME_WIDTH, canvas.width - _RIGHT)
     for seconds, label in events.items():
         x = _to_x(seconds, scale)
         canvas.line(x, _BASELINES[-1] + 4, x, bottom, "ink-edge dotted")
-        labels.place(x, _BASELINES[::-1], label)
+        labels.place(x, _BASELINES[::-1], label, required=False)  # the table has them all
 
 
 def _draw_faults(
@@ -179,14 +182,14 @@ def _draw_faults(
         y, left, right = top + 6 + lane * _ROW, _to_x(since, scale), _to_x(until, scale)
         canvas.rect(left, y + 3, max(4.0, round(right - left, 1)), _ROW - 8, "unknown")
         beside = right + 6
-        if beside + width(label, "small") > WIDTH - _RIGHT:
+        if beside + width(label, "small") > canvas.width - _RIGHT:
             beside = left - 6 - width(label, "small")
         canvas.text(round(beside, 1), y + 10, label, "small")
     return top + len(faults) * _ROW + (6 if faults else 0)
 
 
 def _draw_axis(canvas: Canvas, until: float, scale: float, bottom: float) -> None:
-    step = round_step(until / _MAX_TICKS)
+    step = round_step(until / _MAX_TICKS * WIDTH / canvas.width)
     for number in range(int(until / step) + 1):
         text = f"{number * step:g}" if number else "0 s"
         canvas.text(_to_x(number * step, scale), bottom + 14, text, "small follower")
@@ -194,22 +197,33 @@ def _draw_axis(canvas: Canvas, until: float, scale: float, bottom: float) -> Non
 
 def _draw_legend(
     canvas: Canvas, runs: Runs, versions: Mapping[str, str], y: float, *, has_crashes: bool
-) -> None:
+) -> float:
+    """Draw the legend in as many lines as it needs, and return the last baseline."""
     states = dict.fromkeys(run.state for history in runs.values() for run in history)
-    x = float(_LEFT + _NAME_WIDTH)
-    for version in versions:
-        _draw_run(canvas, (x, x + 26), y - 10, Run(0, version), versions)
-        x += 38
-    for state in states:
-        if state != "healthy":
-            run = Run(0, next(iter(versions), "") if state == "unhealthy" else "", state)
-            _draw_run(canvas, (x, x + 26), y - 10, run, versions)
-            canvas.text(x + 32, y, state, "small")
-            x += 44 + width(state, "small")
-    if has_crashes:
-        _draw_crash(canvas, (x + 4, x + 26), y - 10)
-        canvas.text(x + 32, y, _CRASHED, "small")
-    canvas.text(WIDTH - _RIGHT, y, "one row per service", "small follower", text_anchor="end")
+    items = [(Run(0, version), "") for version in versions]
+    items += [
+        (Run(0, next(iter(versions), "") if state == "unhealthy" else "", state), state)
+        for state in states
+        if state != "healthy"
+    ]
+    items += [(Run(0, ""), _CRASHED)] if has_crashes else []
+
+    x, right = float(_LEFT + _NAME_WIDTH), canvas.width - _RIGHT
+    for run, label in items:
+        chip = 26 if label else max(26, math.ceil(width(f"v{run.version}", "small bold")) + 8)
+        length = chip + (6 + width(label, "small") if label else 0)
+        if x + length > right:
+            x, y = _LEFT + _NAME_WIDTH, y + _ROW + 2
+        if label == _CRASHED:
+            _draw_crash(canvas, (x + 4, x + chip), y - 10)
+        else:
+            _draw_run(canvas, (x, x + chip), y - 10, run, versions)
+        if label:
+            canvas.text(x + chip + 6, y, label, "small")
+        x += length + 12
+    if x + width(_ROW_NOTE, "small") <= right:
+        canvas.text(right, y, _ROW_NOTE, "small follower", text_anchor="end")
+    return y
 
 
 def at_most(runs: Runs, until: float) -> dict[str, int]:

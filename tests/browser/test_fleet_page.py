@@ -33,5 +33,11 @@ def test_page_shows_rollout_progress(chromium, screenshots, tmp_path):
         page.get_by_text("Show as a table").click()
         expect(page.get_by_role("cell", name="v2 for all")).to_be_visible()
         page.screenshot(path=screenshots / "fleet.png")
+
+        page.set_viewport_size({"width": 375, "height": 800})
+        page.locator('#picture svg[width="343"]').wait_for()  # drawn narrower, not scaled down
+        example.close()
+        status.filter(has_text="Disconnected").wait_for()
+        assert page.locator("#servers").inner_text() == ""
         browser.close()
     assert thrown == []

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import socket
 import subprocess
 import sys
 from contextlib import closing
@@ -59,6 +60,23 @@ def test_good_config_rolls_out_and_bad_config_rolls_back(example):
     table = example.state()["table"]
     assert "v3 for 50 %" in table
     assert "v3 for 100 %" not in table
+
+    example.press("kill")
+    eventually(lambda: list(example.state()["servers"].values()).count("up") == 1)
+    example.press("good")
+    state = example.state()
+    assert (state["leader"], state["message"][:26]) == ("", "v4 is waiting for a quorum")
+
+
+def test_port_in_use_gets_one_sentence():
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        command = [sys.executable, str(HOME / "fleet.py"), f"--port={port}"]
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+    (sentence,) = result.stderr.splitlines()
+    assert result.returncode == 1
+    assert f"port {port}" in sentence
+    assert "FLEET_ARGS=--port=0" in sentence
 
 
 def test_dashboard_rejects_other_websites(example):
