@@ -119,7 +119,8 @@ class SpaceTimeCanvas(Struct):
         y, left = self.heights[server], self.x(start)
         right = self.x(self.span if end is None else end)
         self.canvas.line(left, y, max(right, left + 3), y, "leader-edge", stroke_width="5")
-        anchors = _spread(left, right, (y - 9, y - 16, y + 17))
+        # Further to the right, the label would seem to mark a later election.
+        anchors = _spread(left, left if start > 0 else right, (y - 9, y - 16, y + 17))
         self._queue(_Rank.INTERVAL, anchors, f"▲ leads term {term}", "small bold leader")
 
     def draw_outage(self, server: str, start: float, end: float | None, label: str) -> None:

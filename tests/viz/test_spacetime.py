@@ -1,4 +1,13 @@
-from kvcore.viz.spacetime import Band, TimelineCall, call_diagram
+import re
+
+from kvcore.viz.spacetime import (
+    Band,
+    LeaderTerm,
+    Timeline,
+    TimelineCall,
+    call_diagram,
+    space_time_diagram,
+)
 from tests.support.diagram_geometry import texts
 
 RACE = [
@@ -40,6 +49,16 @@ def test_fault_band_is_labeled():
     assert "‖ n1 paused" in texts(picture)
     assert picture.table.rows[-1] == ("n1", "n1 paused", "1.00 ms", "", "", "3.00 ms", "")
     assert picture.alt.endswith("n1 paused.")
+
+
+def test_label_of_a_new_leader_stays_at_its_election():
+    band = Band(0, 475, ("n1", "n2"), "partition: n1 ‖ n2 n3", sides=(("n1",), ("n2",)))
+    terms = (LeaderTerm("n2", 297, None, 3),)
+    timeline = Timeline(("n1", "n2"), bands=(band,), leader_terms=terms, min_span=600)
+    svg = space_time_diagram(timeline).svg
+    label_x = float(re.search(r'x="([\d.]+)"[^>]*>▲ leads', svg)[1])
+    election_x = float(re.search(r'"leader-edge" x1="([\d.]+)"', svg)[1])
+    assert 0 < label_x - election_x < 10
 
 
 def test_empty_diagram_renders():
