@@ -52,22 +52,23 @@ class ClusterPlayer:
     def __repr__(self) -> str:
         """Format the latest state of the displayed Raft group as a table."""
         self._reader.read()
-        recording = self._reader.recording
-        state = state_after((event.change for event in recording.events), recording.state)
-        return build_table(state, recording.shown_group).text()
+        return _format_final_state(self._reader.recording)
 
     def _ipython_display_(self) -> None:
-        group = self._reader.recording.shown_group
-        bucket = "" if group == META else group.removeprefix("KV_")
-        still = draw_group_logs(
-            self._cluster, bucket, title="The logs at the end of the run"
-        ).html()
-        if has_widgets():
-            from kvcore.player.widget import PlayerWidget
+        html = _draw_final_logs(self._cluster, self._reader.recording).html()
+        if not has_widgets():
+            show_html(html, repr(self))
+            return
+        from kvcore.player.widget import PlayerWidget
 
-            show_widget(PlayerWidget(self._cluster, self._reader), still, repr(self))
-        else:
-            show_html(still, repr(self))
+        def update_still(recording: Recording) -> None:
+            picture = _draw_final_logs(widget.cluster, recording)
+            still.update(picture.html(), _format_final_state(recording))
+
+        text = repr(self)
+        widget = PlayerWidget(self._cluster, self._reader)
+        still = show_widget(widget, html, text)
+        widget.on_change = update_still
 
 
 class RunPlayer:
@@ -89,9 +90,7 @@ class RunPlayer:
 
     def __repr__(self) -> str:
         """Format the run's result, followed by a table of the final state."""
-        recording = self._recording
-        state = state_after((event.change for event in recording.events), recording.state)
-        return f"{self._summary}\n{build_table(state, recording.shown_group).text()}"
+        return f"{self._summary}\n{_format_final_state(self._recording)}"
 
     def _ipython_display_(self) -> None:
         still = _draw_logs(self._recording).html()
@@ -138,6 +137,17 @@ def player(
     if bucket:
         require_simulated(cluster, bucket, "player")
     return ClusterPlayer(cluster, bucket, 0 if since is None else cluster.to_timestamp(since))
+
+
+def _format_final_state(recording: Recording) -> str:
+    state = state_after((event.change for event in recording.events), recording.state)
+    return build_table(state, recording.shown_group).text()
+
+
+def _draw_final_logs(cluster: SimulatedCluster, recording: Recording) -> Picture:
+    group = recording.shown_group
+    bucket = "" if group == META else group.removeprefix("KV_")
+    return draw_group_logs(cluster, bucket, title="The logs at the end of the run")
 
 
 def _record_fault_run(outcome: FaultRunResult) -> Recording:

@@ -93,12 +93,18 @@ class WidgetStill:
     `still.css` hides it while the widget works.
     """
 
-    def __init__(self, handle: Any) -> None:
-        self._handle = handle
+    def __init__(self, handle: Any, widget_id: str) -> None:
+        self._handle, self._widget_id = handle, widget_id
+        self._writer: Any = None  # most stills never change
 
     def update(self, html: str, text: str = "") -> None:
         """Replace the still, so that the notebook is saved with the widget's current state."""
-        self._handle.update(_bundle_still(html, text), raw=True)
+        from kvcore.viz.still_writer import StillWriter
+
+        bundle = _bundle_still(html, text)
+        self._handle.update(bundle, raw=True)
+        self._writer = self._writer or StillWriter(widget_id=self._widget_id, bundle=bundle)
+        self._writer.bundle = bundle
 
     def _ipython_display_(self) -> None:
         """Display nothing when `show_widget` is the last line of a cell."""
@@ -110,7 +116,8 @@ def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
     Args:
         widget: Any widget. The still of an `ipywidgets.interactive` is its latest picture, and
             its controls are laid out in a row, with their whole labels. The picture is marked
-            as out of date while it does not belong to their positions.
+            as out of date while it does not belong to their positions. Once they have been used,
+            the still lists their values.
         html: The still. It is shown with a note to run the cells again.
         text: The still for viewers that cannot render HTML.
 
@@ -124,11 +131,16 @@ def show_widget(widget: Any, html: str = "", text: str = "") -> WidgetStill:
         from kvcore.viz.stale_note import add_stale_note
 
         _arrange_controls(widget)
-        add_stale_note(widget)
+        note = add_stale_note(widget)
+
+        def update_still(change: Any) -> None:
+            caption = f"<p>Drawn with {escape(note.values)}.</p>" if note.values else ""
+            still.update(caption + _extract_pictures(change.new))
+
+        widget.out.observe(update_still, "outputs")
     display(_bundle_view(widget), raw=True)
-    still = WidgetStill(display(_bundle_still(html, text), raw=True, display_id=True))
-    if isinstance(widget, ipywidgets.interactive):
-        widget.out.observe(lambda change: still.update(_extract_pictures(change.new)), "outputs")
+    handle = display(_bundle_still(html, text), raw=True, display_id=True)
+    still = WidgetStill(handle, widget.model_id)
     return still
 
 

@@ -18,19 +18,23 @@ class StaleNote(anywidget.AnyWidget):  # type: ignore[misc]
     _css = Path(__file__).with_suffix(".css").read_text("utf-8")
     drawn = traitlets.Dict().tag(sync=True)  # by model ID: the input's state at the last redraw
     button = traitlets.Unicode().tag(sync=True)  # the label of the button that redraws, if any
+    values = ""  # of the last redraw, in words; "" while the code still states them
 
 
-def add_stale_note(interactive: Any) -> None:
+def add_stale_note(interactive: Any) -> StaleNote:
     """Insert the note between the inputs of an `ipywidgets.interactive` and its picture."""
-    if any(isinstance(child, StaleNote) for child in interactive.children):
-        return  # it is shown a second time
+    for child in interactive.children:
+        if isinstance(child, StaleNote):
+            return child  # it is shown a second time
     inputs = [each for each in interactive.kwargs_widgets if each in interactive.children]
     note = StaleNote(drawn={each.model_id: {} for each in inputs})
 
-    def record_positions(_event: object = None) -> None:
+    def record_positions(event: object = None) -> None:
         arguments = [each.get_interact_value() for each in interactive.kwargs_widgets]
         if arguments == list(interactive.kwargs.values()):  # False until a button is pressed
             note.drawn = {each.model_id: _read_position(each) for each in inputs}
+            if event is not None:
+                note.values = "; ".join(map(_describe_value, inputs))
 
     # These callbacks run after the one that redraws, which was registered first.
     for each in inputs:
@@ -41,6 +45,13 @@ def add_stale_note(interactive: Any) -> None:
     else:
         record_positions()
     interactive.children = (*interactive.children[:-1], note, interactive.out)
+    return note
+
+
+def _describe_value(widget: Any) -> str:
+    value = widget.label if widget.has_trait("label") else widget.value
+    text = f"{value:g}" if isinstance(value, float) else str(value)
+    return f"“{widget.description}” at {text}"
 
 
 def _read_position(widget: Any) -> object:

@@ -92,16 +92,31 @@ def test_prediction_is_labeled_wraps_and_works_by_keyboard(lab):
     group.get_by_role("radio", name="yes", checked=True).wait_for()
 
 
+def use_widgets(lab):
+    """Change each widget, and wait for its still to follow."""
+    page, stills = lab.page, lab.page.locator(".kv-still")
+    choose(lab, "no")
+    page.locator("[data-state=saved]").wait_for()
+    page.locator('.kv-player[data-follows] [data-key="server n2"]').click()
+    page.get_by_role("button", name="crash n2").click()
+    stills.get_by_alt_text("crashed").wait_for(state="attached")
+    page.locator(".kv-player").press("End")  # which ends the playback
+    page.locator(".widget-interact").get_by_role("slider").press("ArrowRight")
+    stills.get_by_alt_text("diagram 2").wait_for(state="attached")
+
+
 @pytest.mark.parametrize("ending", ["shutdown", "restartKernel"])
 def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     page = lab.page
     path = open_new_notebook(lab)
     lab.run(PREDICTION.format(ending))
-    choose(lab, "no")
-    page.locator("[data-state=saved]").wait_for()
     lab.run(OTHER_WIDGETS)
-    page.locator(".widget-interact").get_by_role("slider").press("ArrowRight")
-    page.locator(".kv-still").get_by_alt_text("diagram 2").wait_for(state="attached")
+    if ending == "shutdown":  # a reload makes JupyterLab forget the IDs of the stills
+        page.locator(".kv-still").get_by_alt_text("diagram 1").wait_for(state="attached")
+        lab.js("await lesson.context.save(); lesson.dispose();")
+        lab.enter(*jupyter)
+        lab.open(path)
+    use_widgets(lab)
     page.locator(".kv-still:visible").first.wait_for(state="detached")
     lab.js("await lesson.context.save();")
 
@@ -123,7 +138,8 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     page.locator(".kv-still-note:visible").nth(2).wait_for()
     prediction, player, plot = page.locator(".kv-still").all()
     assert prediction.locator("li strong").inner_text() == "no"
-    assert player.get_by_role("img").is_visible()
+    assert player.get_by_role("img", name="crashed").is_visible()
+    assert plot.get_by_text("Drawn with “size” at 2.").is_visible()
     assert plot.get_by_alt_text("size 2").is_visible()
     assert plot.get_by_alt_text("diagram 2").is_visible()
     assert not any(error.is_visible() for error in page.get_by_text(WIDGET_ERROR).all())

@@ -1,0 +1,23 @@
+// Writes a widget's still into the outputs of its cell.
+const WIDGET_VIEW = "application/vnd.jupyter.widget-view+json";
+
+function write(model) {
+  const data = model.get("bundle");
+  const isView = (output) => output.data?.[WIDGET_VIEW]?.model_id === model.get("widget_id");
+  const isStill = (output) => String(output.data?.["text/html"]).includes('class="kv-still"');
+  // Other editors don't expose the notebook.
+  for (const cell of model.widget_manager.context?.model.cells ?? []) {
+    const outputs = cell.outputs?.toJSON() ?? [];
+    const view = outputs.findIndex(isView);
+    const still = outputs.findIndex((output, at) => view >= 0 && at > view && isStill(output));
+    if (still >= 0 && outputs[still].data["text/html"] !== data["text/html"])
+      cell.outputs.set(still, { output_type: "display_data", data, metadata: {} });
+  }
+}
+
+function initialize({ model }) {
+  model.on("change:bundle", () => write(model));
+  write(model);
+}
+
+export default { initialize };
