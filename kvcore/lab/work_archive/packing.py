@@ -4,7 +4,7 @@ import io
 import json
 import os
 import zipfile
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
@@ -90,12 +90,11 @@ class _Selection:
         self._with_outputs: dict[PurePosixPath, bytes] = {}
 
         self._add(PurePosixPath(PROGRESS), json.dumps(progress_file.load_progress()).encode())
-        # Small files go first, so that one data set doesn't displace many notes.
-        files = sorted(self._walk(PurePosixPath()), key=lambda it: (_rank(it[0]), it[1], it[0]))
-        for path, size in files:
+        sizes = dict(self._walk(PurePosixPath()))
+        for path in _sort_by_priority(sizes):
             if not _is_beside_lessons(path):
                 self._add_outputs()
-            self._add_file(path, size)
+            self._add_file(path, sizes[path])
         self._add_outputs()
 
     def _walk(self, path: PurePosixPath) -> Iterator[tuple[PurePosixPath, int]]:
@@ -196,9 +195,18 @@ def _is_beside_lessons(path: PurePosixPath) -> bool:
     return is_code and str(path.parent) in (".", *COURSE_SUBFOLDERS)
 
 
-def _rank(path: PurePosixPath) -> tuple[bool, bool, int]:
-    is_lesson = bool(LESSON_NAME.fullmatch(path.name)) or path.name == MANIFEST
-    return not _is_beside_lessons(path), not is_lesson, len(path.parts)
+def _sort_by_priority(sizes: dict[PurePosixPath, int]) -> list[PurePosixPath]:
+    """Put the lessons first, and large files and folders last, so that data displaces no notes."""
+    counts = Counter(path.parent.parts[:1] for path in sizes)
+
+    def rank(path: PurePosixPath) -> tuple[bool, bool, float, PurePosixPath]:
+        is_beside = _is_beside_lessons(path)
+        is_lesson = is_beside and (path.name == MANIFEST or LESSON_NAME.fullmatch(path.name))
+        share_of_files = counts[path.parent.parts[:1]] / limits.MAX_WORK_FILES
+        share_of_bytes = sizes[path] / limits.MAX_WORK_BYTES
+        return not is_beside, not is_lesson, share_of_files + share_of_bytes, path
+
+    return sorted(sizes, key=rank)
 
 
 def _count_bytes(path: PurePosixPath, content: bytes) -> int:
