@@ -52,6 +52,10 @@ IMPORTS = {  # import names that differ from the package name
     "kvcore": ["kvcore", "kvcourse"],
 }
 _CORE = ("pyodide.mjs", "pyodide.asm.mjs", "pyodide.asm.wasm", "python_stdlib.zip")
+# Importing kvcore.lab installs the stop prompt and the output limits, which every notebook needs.
+# IPython runs this file before JupyterLite has connected the shell, so the import waits for a cell.
+_STARTUP_FILE = "etc/ipython/startup/kvcore.ipy"
+_STARTUP = 'get_ipython().events.register("pre_run_cell", lambda _: __import__("kvcore.lab"))'
 
 
 def preloaded() -> list[str]:
@@ -134,6 +138,7 @@ def _build_course_wheel(folder: Path) -> Path:
         metadata = f"Metadata-Version: 2.1\nName: kvcore\nVersion: {__version__}\n"
         archive.writestr(f"kvcore-{__version__}.dist-info/METADATA", metadata)
         archive.writestr(f"kvcore-{__version__}.dist-info/licenses/{LICENSES}", read_licenses())
+        archive.writestr(f"kvcore-{__version__}.data/data/{_STARTUP_FILE}", _STARTUP)
         stored = json.dumps(stored_outputs_of_lessons(), ensure_ascii=False)
         archive.writestr(str(stored_outputs.STORED.relative_to(ROOT)), stored)
     # A content hash in the file name invalidates browser caches.

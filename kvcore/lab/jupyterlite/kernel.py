@@ -4,11 +4,16 @@
 - It drops None values from widget messages, so a healed partition would remain on screen.
 - It expects jedi for completion. The site omits jedi to start faster, so IPython must inspect live
   objects instead.
+- It sends output faster than the page can render it (`output_limits.py`).
 """
 
+import asyncio
+import sys
 from collections.abc import Mapping
 from importlib import import_module
 from typing import Any
+
+from kvcore.lab.jupyterlite.output_limits import OutputLimiter
 
 
 def patch_kernel(shell: Any) -> None:
@@ -19,6 +24,7 @@ def patch_kernel(shell: Any) -> None:
     send_comm = shell.send_comm
     shell.send_comm = lambda kind, content, *rest: send_comm(kind, with_nulls(content), *rest)
     _CellEvents(shell)
+    OutputLimiter(shell, sys.stdout, sys.stderr, asyncio.get_event_loop())
 
 
 def with_nulls(value: object) -> object:
