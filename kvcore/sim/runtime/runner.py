@@ -21,7 +21,8 @@ from _thread import start_new_thread
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext
 from contextvars import Context, copy_context
-from types import FrameType, TracebackType
+from functools import partial
+from types import FrameType
 from typing import Any, TypeVar
 
 from kvcore.portable import interrupt_main_thread
@@ -97,21 +98,13 @@ def run_task(
     __tracebackhide__ = True
     loop.describe_wait = lambda: describe_wait(coroutine)
     reason: BaseException | None = None
-    location: TracebackType | None = None  # where an interrupt found the user's code
 
     def cancel(cause: BaseException) -> None:
-        nonlocal reason, location
-        reason, location = cause, location or strip_library_frames(cause.__traceback__)
+        nonlocal reason
+        reason = cause.with_traceback(strip_library_frames(cause.__traceback__))
         if on_cancel is not None:
             on_cancel(cause)
-        loop.when_idle(locate_and_cancel)
-
-    def locate_and_cancel() -> None:
-        nonlocal location
-        if isinstance(reason, KeyboardInterrupt):
-            waiting = (trace_wait(task.get_coro()) for task in loop.unfinished())
-            location = location or next(filter(None, waiting), None)
-        main.cancel()
+        loop.when_idle(partial(_locate_and_cancel, loop, main, cause))
 
     loop.start_statement()
     try:
@@ -142,7 +135,15 @@ def run_task(
         if not main.done():
             main.cancel()
 
-    raise reason.with_traceback(location) if reason else asyncio.CancelledError
+    raise reason or asyncio.CancelledError
+
+
+def _locate_and_cancel(loop: VirtualLoop, main: asyncio.Task[Any], cause: BaseException) -> None:
+    """Cancel `main`. An interrupt that hit no line of user code gets the line where it waits."""
+    if isinstance(cause, KeyboardInterrupt) and cause.__traceback__ is None:
+        waiting = (trace_wait(task.get_coro()) for task in loop.unfinished())
+        cause.__traceback__ = next(filter(None, waiting), None)
+    main.cancel()
 
 
 def drain(loop: VirtualLoop) -> None:
