@@ -1,5 +1,6 @@
 """Exercise checks run in isolated simulations, both from scripts and from notebook cells."""
 
+import asyncio
 import re
 from functools import partial
 
@@ -113,3 +114,16 @@ def test_infinite_loop_is_reported_and_cluster_stays_usable(kernel, text):
 def test_a_stub_in_a_cell_is_not_attempted(kernel):
     reply = kernel.run("async def get_text(kv, key):\n    'Read.'\n    ...\ncheck('91d', get_text)")
     assert reply.result.startswith("○ NOT ATTEMPTED  91d\n  open      get_text\n")
+
+
+def test_global_lock_works_in_every_simulation():
+    lock = asyncio.Lock()
+
+    async def read_alone(kv, key):
+        async with lock:
+            return await right(kv, key)
+
+    async def contends(kv, key):
+        return (await asyncio.gather(read_alone(kv, key), read_alone(kv, key)))[0]
+
+    assert check("91d", contends)

@@ -1,6 +1,7 @@
 import pytest
 
 from kvcore.lab.checks import exercise
+from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import grade
 from kvcore.lab.checks.quiz import Question, answers_match, questionnaire
 
@@ -85,3 +86,9 @@ def test_comparison_is_type_sensitive():
     assert not answers_match(*(0, False))
     assert answers_match("A ", "a")
     assert not answers_match("1", 1)
+
+
+def test_open_student_id_gets_its_own_hint():
+    [answer] = right_answers("13c")[0].ordered(exercise.get("13c").names)
+    result = grade("13c", (answer | {"student": ...},))
+    assert (result.status, result.hint_id) == ("NOT ATTEMPTED", "13c.student")

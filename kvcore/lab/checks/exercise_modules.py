@@ -38,12 +38,6 @@ def list_exercise_ids() -> list[str]:
     )
 
 
-def get_check_version(exercise_id: str) -> int:
-    """Return the version of an exercise's check, without importing it."""
-    _import_package()
-    return int(sys.modules["kvcourse"].CHECK_VERSIONS.get(exercise_id, 1))
-
-
 def _import_package() -> ModuleType:
     try:
         return importlib.import_module(_PACKAGE)

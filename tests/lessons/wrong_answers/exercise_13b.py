@@ -30,5 +30,5 @@ report_beyond_guarantees = WrongAnswer(
     hint="faults_beyond_guarantees",
 )
 report_for_other_builds = WrongAnswer(
-    report_with_minimal_faults | {"student": "ada"}, hint="other_student_id"
+    report_with_minimal_faults | {"student": "ada"}, hint="student"
 )

@@ -4,5 +4,5 @@ from kvcourse.exercises.lesson13_testing.c_violated_guarantees import violated_b
 from tests.support.wrong_answers import WrongAnswer
 
 violated_for_other_builds = WrongAnswer(
-    violated_by_kind_of_violation | {"student": "ada"}, hint="other_student_id"
+    violated_by_kind_of_violation | {"student": "ada"}, hint="student"
 )

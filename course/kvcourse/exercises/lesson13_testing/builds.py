@@ -106,7 +106,7 @@ def check_student_id(answer: Mapping[str, object]) -> None:
         required += f". If you tested the builds of {stated}, run %env KVCOURSE_STUDENT={stated}"
     builds = f'of the student ID "{student}"' if student else "for no student ID"
     observed = f"student: {short_repr(stated)}, but this kernel runs the builds {builds}"
-    raise Rejected(observed, required, hint="other_student_id")
+    raise Rejected(observed, required, hint="student")
 
 
 def _read_student_id() -> str:

@@ -76,7 +76,7 @@ _QUIZ = questionnaire(
     ),
     questions=_build_questions(),
     wrong={
-        "other_student_id": STUDENT_ID_HINT,
+        "student": STUDENT_ID_HINT,
         "overlooks_ignored_condition": "Shrink the run: it fails without any fault. Which kind of call succeeded although another client had written in between?",
         "overlooks_duplicate_write": "Nothing is missing from this log. How many times does the reported value appear in it?",
         "overlooks_lost_write": "The reads are wrong because a write is missing. Had that write been acked?",
