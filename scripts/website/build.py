@@ -3,15 +3,17 @@
     python -m scripts.website.build build/site
     python -m scripts.website.build build/site --play 02    # record only lesson 02's player
 
-The site contains the rendered lessons and JupyterLite, which runs them in the browser. Any static
-HTTPS host can serve it. pandas, matplotlib and other optional packages load from Pyodide's CDN.
+The site contains the guides, the rendered lessons and JupyterLite, which runs them in the browser.
+Any static HTTPS host can serve it. pandas, matplotlib and other optional packages load from
+Pyodide's CDN.
 """
 
 import argparse
 import shutil
 from pathlib import Path
 
-from scripts.website import api_reference, live, pages
+from scripts.website import api_reference, guides, live, pages
+from scripts.website.links import Site
 
 
 def main() -> None:
@@ -25,8 +27,10 @@ def main() -> None:
     shutil.rmtree(args.folder, ignore_errors=True)
     live.build(args.folder.resolve() / "live")
     prefetch = [f"live/{path}" for path in live.list_startup_files(args.folder / "live")]
-    pages.build(args.folder.resolve(), prefetch, args.play)
-    api_reference.build(args.folder / "api")
+    site = Site(args.folder.resolve())
+    pages.build(site, prefetch, args.play)
+    api_reference.build(site.folder / "api")
+    guides.build(site)  # last, because it adds the files that the other pages link to
     print(f"The site is in {args.folder}. To see it: python3 -m http.server -d {args.folder}")
 
 

@@ -12,6 +12,7 @@ import jinja2
 from kvcore.classroom.handout import read_licenses
 from kvcore.lessons import FLEET, LICENSES, copy_lessons
 from scripts.website import packages
+from scripts.website.links import TEMPLATES
 
 _KERNEL = "@jupyterlite/pyodide-kernel-extension:kernel"
 _CREDIT = b"This site includes Pyodide (MPL-2.0): https://github.com/pyodide/pyodide\n\n"
@@ -62,8 +63,8 @@ def _build_settings() -> dict[str, object]:
 
 
 def _add_scripts(folder: Path) -> None:
-    """Add a banner for loading progress and failures, and the workaround in `saving.js`."""
-    loader = jinja2.FileSystemLoader(Path(__file__).with_name("templates"))
+    """Add a banner for loading progress and failures, and the other scripts of the page."""
+    loader = jinja2.FileSystemLoader(TEMPLATES)
     template = jinja2.Environment(loader=loader).get_template("loading.html")
     page = folder / "lab/index.html"
     banner = template.render(files=[f"../{path}" for path in list_startup_files(folder)])

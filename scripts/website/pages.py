@@ -1,4 +1,4 @@
-"""Render the static pages: the home page, the notebooks with their outputs, and the examples.
+"""Render the static pages: the home page, and the notebooks with their outputs.
 
 Each player on a lesson page replays a run recorded at build time.
 """
@@ -8,10 +8,9 @@ import re
 from pathlib import Path
 from typing import Any
 
-import jinja2
 import nbformat
 from nbconvert import HTMLExporter
-from nbconvert.filters import Highlight2HTML, markdown2html
+from nbconvert.filters import markdown2html
 
 from kvcore import lessons as course
 from kvcore.cluster.simulated import SimulatedCluster
@@ -20,42 +19,29 @@ from kvcore.lab.recorded_results import is_recorded
 from kvcore.sim.simulation import Simulation
 from kvcore.viz.palette import stylesheet
 from scripts.outputs import execute
+from scripts.website.links import TEMPLATES, Site
 from scripts.website.split import split
 
-_TEMPLATES = jinja2.Environment(
-    loader=jinja2.FileSystemLoader(Path(__file__).with_name("templates")), autoescape=True
-)
-# Each lesson has its own workspace. With a shared one, JupyterLite would reopen every previously
-# visited lesson and start a kernel for each.
-_RUN = "live/lab/index.html?path=work/{0}&workspace={1}"
-_TEMPLATES.globals["run"] = lambda lesson: _RUN.format(course.locate(lesson), lesson.stem)
 _ROW = re.compile(r"(?P<name>\w+)\.ipynb\) \| (?P<topics>.+) \| \d+ \|")
-# The pages are all in one folder.
-_LINK = re.compile(r'href="(?:\.\./)?(?:extras/|examples/)?(\w+)\.(?:ipynb|py)\b')
 _SAVE = "[*Out.values()][-1].save({path!r}, {title!r})"
 _SAVE_LAST = "from kvcore.lab import player; player(cluster).save({path!r}, {title!r})"
 
 
-def build(folder: Path, prefetch: list[str], played: list[str] | None = None) -> None:
-    """Write all pages to `folder`, recording players for the `played` lessons (default: all).
+def build(site: Site, prefetch: list[str], played: list[str] | None = None) -> None:
+    """Write these pages, recording players for the `played` lessons (default: all).
 
     The home page prefetches the files in `prefetch`.
     """
-    lessons = course.notebooks()
-    (folder / "lessons/players").mkdir(parents=True, exist_ok=True)
-    (folder / "site.css").write_text(
-        stylesheet() + (Path(__file__).with_name("templates") / "site.css").read_text("utf-8"),
-        "utf-8",
-    )
-    _write_home_page(folder, course.lessons(), prefetch)
+    players_folder = site.folder / "lessons/players"
+    players_folder.mkdir(parents=True, exist_ok=True)
+    styles = stylesheet() + (TEMPLATES / "site.css").read_text("utf-8")
+    (site.folder / "site.css").write_text(styles, "utf-8")
+    _write_home_page(site, course.lessons(), prefetch)
     for name in (course.GLOSSARY, course.CONCLUSION):
-        _write_text_page(folder, course.COURSE / name)
-    for example in course.list_examples():
-        _write_example(folder, example)
-    for lesson in lessons:
+        _write_text_page(site, course.COURSE / name)
+    for lesson in course.notebooks():
         is_played = played is None or course.number(lesson) in played
-        players = record_players(lesson, folder / "lessons/players") if is_played else {}
-        _write_lesson(folder, lesson, players)
+        _write_lesson(site, lesson, record_players(lesson, players_folder) if is_played else {})
 
 
 def title(lesson: Path) -> str:
@@ -89,19 +75,21 @@ def _build_save_cell(code: str, path: Path) -> Any:
     return nbformat.v4.new_code_cell(code.format(path=str(path), title="What happened here"))
 
 
-def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
+def _write_lesson(site: Site, lesson: Path, players: dict[str, str]) -> None:
     exporter = HTMLExporter(template_name="basic", exclude_input_prompt=True)
-    exporter.exclude_output_prompt = exporter.exclude_anchor_links = True
+    exporter.exclude_output_prompt = True
     notebook = nbformat.read(lesson, as_version=4)
     cells = []
     for cell in notebook.cells:
         if cell.id in players:
             cell.outputs = []
         single_cell = nbformat.v4.new_notebook(cells=[cell], metadata=notebook.metadata)
-        body = _link_to_pages(exporter.from_notebook_node(single_cell)[0])
+        body = exporter.from_notebook_node(single_cell)[0]
+        if cell.cell_type == "markdown":
+            body = site.resolve_links(body, lesson)
         cells.append({"body": body, "player": players.get(cell.id)})
-    _write(
-        folder / "lessons" / f"{lesson.stem}.html",
+    site.write_page(
+        lesson,
         "lesson.html",
         title=title(lesson),
         lesson=lesson,
@@ -110,13 +98,13 @@ def _write_lesson(folder: Path, lesson: Path, players: dict[str, str]) -> None:
     )
 
 
-def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> None:
+def _write_home_page(site: Site, lessons: list[Path], prefetch: list[str]) -> None:
     """Write the home page, with the animation and the start page's table of lessons."""
     start_page = _read_text(course.COURSE / course.START_PAGE)
     topics = {row["name"]: markdown2html(row["topics"]) for row in _ROW.finditer(start_page)}
     with Simulation(3, seed=7) as simulation:
         simulation.run(split(simulation))
-        player(SimulatedCluster(simulation)).save(folder / "split.html", "A network splits")
+        player(SimulatedCluster(simulation)).save(site.folder / "split.html", "A network splits")
     rows = [
         {
             "path": lesson,
@@ -127,29 +115,15 @@ def _write_home_page(folder: Path, lessons: list[Path], prefetch: list[str]) -> 
         }
         for lesson in lessons
     ]
-    source = os.environ.get("GITHUB_REPOSITORY")  # of the workflow that builds the site
-    values = {"lessons": rows, "prefetch": prefetch, "source": source}
-    _write(folder / "index.html", "index.html", **values)
+    repository = os.environ.get("GITHUB_REPOSITORY")  # of the workflow that builds the site
+    values = {"lessons": rows, "prefetch": prefetch, "repository": repository}
+    site.write_page(course.COURSE / course.START_PAGE, "index.html", **values)
 
 
-def _write_text_page(folder: Path, notebook: Path) -> None:
-    body = _link_to_pages(markdown2html(_read_text(notebook)))
-    _write(folder / f"lessons/{notebook.stem}.html", "page.html", title=title(notebook), body=body)
-
-
-def _write_example(folder: Path, example: Path) -> None:
-    """Show a Python file as a page, because a browser may only offer to download the file."""
-    code = Highlight2HTML(pygments_lexer="python")(example.read_text("utf-8"))
-    _write(folder / f"lessons/{example.stem}.html", "example.html", title=example.name, body=code)
+def _write_text_page(site: Site, notebook: Path) -> None:
+    body = site.resolve_links(markdown2html(_read_text(notebook)), notebook)
+    site.write_page(notebook, "page.html", title=title(notebook), body=body)
 
 
 def _read_text(notebook: Path) -> str:
     return "\n\n".join(cell.source for cell in nbformat.read(notebook, as_version=4).cells)
-
-
-def _link_to_pages(html: str) -> str:
-    return _LINK.sub(r'href="\1.html', html).replace('href="index.html', 'href="../index.html')
-
-
-def _write(path: Path, template: str, **values: object) -> None:
-    path.write_text(_TEMPLATES.get_template(template).render(values), "utf-8")

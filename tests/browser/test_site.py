@@ -3,8 +3,10 @@
 import os
 import subprocess
 import sys
+from urllib.parse import parse_qs, unquote, urljoin, urlsplit
 
 import pytest
+from bs4 import BeautifulSoup
 
 import kvcore.lab
 import kvcore.testing
@@ -21,6 +23,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("si
 
 IS_ONLINE = os.environ.get("KVCORE_ONLINE") == "1"
 LESSON = "00_start_here.ipynb"
+PHONE = {"width": 390, "height": 844}
 WRONG = "async def get_text(kv, key): return 'always the same'\n"
 RIGHT = """from nats.js.errors import KeyNotFoundError
 async def get_text(kv, key):
@@ -94,9 +97,45 @@ def open_lesson(page, address):
     return lab
 
 
-def list_broken_links(page, base):
-    links = page.locator("a").evaluate_all("all => all.map(each => each.href)")
-    return [each for each in links if each.startswith(base) and not page.request.get(each).ok]
+def list_pages(folder):
+    """Return the addresses of the static pages, relative to the site's root."""
+    paths = sorted(path.relative_to(folder).as_posix() for path in folder.rglob("*.html"))
+    return [path for path in paths if not path.startswith("live/")]
+
+
+def test_every_internal_link_leads_to_a_file_and_its_anchor(site):
+    folder, _ = site
+    pages = {
+        path: BeautifulSoup((folder / path).read_text("utf-8"), "html.parser")
+        for path in list_pages(folder)
+    }
+    anchors = {path: {tag["id"] for tag in soup.select("[id]")} for path, soup in pages.items()}
+    links = {
+        (path, urlsplit(urljoin(f"site/{path}", tag.get("href") or tag.get("src", ""))))
+        for path, soup in pages.items()
+        for tag in soup.select("a[href], link[href], [src]")
+    }
+
+    def is_alive(url):
+        # The prefix exposes a link that works only if the site is at its host's root.
+        prefix, _, path = unquote(url.path).partition("/")
+        opened = [f"live/files/{each}" for each in parse_qs(url.query).get("path", [])]
+        exists = prefix == "site" and all((folder / each).is_file() for each in (path, *opened))
+        names = {url.fragment, unquote(url.fragment)}
+        return exists and (not url.fragment or bool(names & anchors[path]))
+
+    internal = {(path, url) for path, url in links if not url.scheme}
+    assert sorted((path, url.geturl()) for path, url in internal if not is_alive(url)) == []
+    targets = {(path, url.path.removeprefix("site/")) for path, url in internal}
+    assert targets >= {
+        ("index.html", "docs/README.html"),
+        ("lessons/13_fault_injection_testing.html", "docs/testing.html"),
+        ("lessons/conclusion.html", "docs/tour.html"),
+        ("api/kvcore/lab.html", "docs/like-nats.html"),
+        ("api/kvcore/lab.html", "index.html"),
+        ("docs/benchmarks.html", "docs/images/benchmarks.png"),
+        ("docs/tour.html", "source/kvcore/raft/rules.py.html"),
+    }
 
 
 def test_home_page_animates_and_links_to_first_lesson(site, page, screenshots):
@@ -133,7 +172,7 @@ def test_api_reference_documents_every_export(site, page, link, module):
     assert [name for name, docstring in docstrings.items() if not docstring.count()] == []
 
 
-def test_lesson_page_has_outputs_player_and_valid_links(site, page):
+def test_lesson_page_has_outputs_and_a_player(site, page):
     _, base = site
     page.goto(f"{base}/lessons/02_buckets_and_streams.html")
     assert "1 $KV.flags.a b'on'" in page.locator("main").inner_text()
@@ -143,12 +182,10 @@ def test_lesson_page_has_outputs_player_and_valid_links(site, page):
     moment = shown.locator(".now").inner_text()
     shown.get_by_role("button", name="Back").click()
     assert shown.locator(".now").inner_text() != moment
-    assert list_broken_links(page, base) == []
     page.get_by_role("link", name="All lessons").click()
     for name, title in (("conclusion", "Conclusion"), ("recipes.py", "recipes.py")):
         page.get_by_role("link", name=name).click()
         page.get_by_role("heading", name=title).wait_for()
-        assert list_broken_links(page, base) == []
     assert "async def compare_and_set(" in page.locator("main").inner_text()
 
 
@@ -182,7 +219,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     assert "NOT YET" in lab.run(WRONG + CHECK)
     assert "PASS" in lab.run(RIGHT + CHECK)
     lab.run(ASK_AFTER.format(5))
-    lab.start("while True:\n    pass")
+    lab.start("while True:\n    print('again')")
     page.locator(".kv-progress").wait_for()
     box = page.locator(".jp-Stdin-input")
     box.fill("yes")
@@ -203,6 +240,11 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     lab = open_lesson(page, address)
     assert "always the same" in lab.text()
     assert lab.js("return cells.some(cell => cell.source === '# a late edit');")
+    for _ in range(2):  # the limit applies from a kernel's first cell, which imports nothing
+        printed = lab.run("for number in range(20_000): print(number)")
+        assert "\n4999\n\n[Too much output" in printed
+        assert printed.endswith("\n19999\n")
+        lab.js("cells.at(-1).setOutputs([]);")
     lab.run("from kvcore.lab import progress\nprogress('01')")
     page.get_by_role("row", name="01a ✓ passed").last.wait_for(state="attached")
 
@@ -257,14 +299,31 @@ def test_plots_on_a_page_have_alt_text(site, page):
     assert page.get_by_alt_text("Cumulative latency distributions").count() == 1
 
 
-def test_opening_lesson_does_not_restore_other_tabs(site, page):
+def test_pages_fit_a_phone_and_the_header_hides_no_anchor(site, page):
+    folder, base = site
+    page.set_viewport_size(PHONE)
+    widths = {}
+    for path in list_pages(folder):
+        if not path.endswith(".py.html"):  # these have the layout of the examples
+            page.goto(f"{base}/{path}")
+            widths[path] = page.evaluate("document.documentElement.scrollWidth")
+    assert {path: width for path, width in widths.items() if width > PHONE["width"]} == {}
+
+    page.goto(f"{base}/lessons/glossary.html#lost-update")
+    header, term = (page.locator(each).bounding_box() for each in ("header", "#lost-update"))
+    assert header["y"] + header["height"] <= term["y"] < PHONE["height"] / 2
+
+
+def test_a_lesson_fills_a_phone_and_does_not_restore_other_tabs(site, page):
     _, base = site
+    page.set_viewport_size(PHONE)
     for lesson in ("00_start_here", "09_watch"):
         page.goto(f"{base}/lessons/{lesson}.html")
         link = page.get_by_role("link", name="Run it here").get_attribute("href")
         lab = open_lesson(page, f"{base}/lessons/{link}")
         opened = lab.js("return [...app.shell.widgets('main')].map(each => each.title.label);")
         assert opened == [f"{lesson}.ipynb"]
+        page.wait_for_function("() => jupyterapp.shell.currentWidget.node.offsetWidth > 300")
     assert page.get_by_text("Notebook", exact=True).count() == 0  # it would be a dead link
 
 
