@@ -60,7 +60,7 @@ class OutputLimiter:
         self._stream_name = "stdout"  # of the batch
         self._batch: list[str] = []
         self._tail: deque[Callable[[], object]] = deque(maxlen=_TAIL_WRITES)
-        self._is_flush_scheduled = False
+        self._is_flush_scheduled = self._is_full = False
         self._reset_size()
         self._reset_rates()
 
