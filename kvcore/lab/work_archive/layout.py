@@ -20,9 +20,15 @@ LESSON_NAME = re.compile(r"(\d\d|build_\d+|extra_\d+)_.*\.ipynb")
 SYSTEM_FILE = re.compile(
     r"\._|\.git|\.DS_Store|\.ipynb_checkpoints|__MACOSX|__pycache__|Thumbs\.db|desktop\.ini"
 )
-_DEFAULT_STORES = ("kvcore-data", "kvcore-cluster")
+DEFAULT_STORES = ("kvcore-data", "kvcore-cluster")
 # Entries that give away the folder of a kvcore server, a local cluster and a nats-server.
-_STORE_SIGNS = ({"lock", "reserve"}, {"lock", "rocksdb"}, {"cluster.json", "n1"}, {"$G"})
+_STORE_SIGNS = (
+    {"lock", "reserve"},
+    {"lock", "rocksdb"},
+    {"log", "sync-report"},
+    {"cluster.json", "n1"},
+    {"$G"},
+)
 _MAX_NAMES = 40  # in a message; enough for all lessons
 _MAX_NAMES_PER_FOLDER = 3
 
@@ -42,7 +48,7 @@ def is_hidden(name: str) -> bool:
 
 def is_store(folder_name: str, entries: Collection[str]) -> bool:
     """Return whether a server keeps its data in a folder with these files and subfolders."""
-    return folder_name in _DEFAULT_STORES or any(signs <= set(entries) for signs in _STORE_SIGNS)
+    return folder_name in DEFAULT_STORES or any(signs <= set(entries) for signs in _STORE_SIGNS)
 
 
 def summarize_paths(paths: Iterable[PurePosixPath]) -> str:

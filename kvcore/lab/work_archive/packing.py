@@ -3,6 +3,7 @@
 import io
 import json
 import os
+import re
 import zipfile
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from kvcore.lab.work_archive.layout import (
     ARCHIVE,
     CODE_SUFFIXES,
     COURSE_SUBFOLDERS,
+    DEFAULT_STORES,
     LESSON_NAME,
     PROGRESS,
     find_course_folder,
@@ -23,11 +25,13 @@ from kvcore.lab.work_archive.layout import (
     is_store,
     summarize_paths,
 )
+from kvcore.lab.work_archive.versions import list_versions
 from kvcore.lab.work_archive.zip_members import READ_ERRORS
 from kvcore.lessons import (
     HANDOUT_MARKER,
     LICENSES,
     MANIFEST,
+    START_PAGE,
     read_manifest,
     remove_outputs,
     write_atomically,
@@ -36,6 +40,10 @@ from kvcore.lessons import (
 _HEADER_BYTES = 200  # more than a ZIP archive needs per file, besides two copies of its name
 # Zipping an extracted archive again adds a folder each time.
 _MAX_DEPTH = limits.MAX_WORK_FOLDER_DEPTH - limits.MAX_WORK_ARCHIVE_DEPTH
+_SECRET_NAME = re.compile(
+    r"secrets?|id_(rsa|ecdsa|ed25519)|.*\.(creds|nk|key|pem|p12)", re.IGNORECASE
+)
+_READ_BY_OTHERS = 0o044
 _OVER_LIMIT = (
     f"over the limit of {limits.MAX_WORK_BYTES // 10**6} MB, {limits.MAX_WORK_FILES:,} files or "
     f"{limits.MAX_WORK_SOURCE_CHARACTERS // 10**6} MB of code"
@@ -47,10 +55,10 @@ def pack_work(archive: str = ARCHIVE) -> None:
 
     The archive is written beside the lessons. It holds at most 100 MB and 2,000 files, and the
     lessons have priority. Hidden files, servers' stores and earlier archives are skipped. A message
-    names everything else that is left out.
+    names everything else that is left out, such as keys and files that only you may read.
 
     Raises:
-        FileExistsError: A file with that name exists, and is not an archive.
+        FileExistsError: A file with that name exists, and is not an archive of your work.
         OSError: The archive cannot be written. An earlier one is left intact.
 
     Example:
@@ -58,8 +66,9 @@ def pack_work(archive: str = ARCHIVE) -> None:
     """
     folder = find_course_folder()
     target = folder / archive
-    if target.suffix.lower() != ".zip" and target.exists() and not _is_work_archive(target):
-        raise FileExistsError(f"{archive} already exists, so choose a name such as {ARCHIVE}.")
+    is_damaged = target.suffix.lower() == ".zip" and not zipfile.is_zipfile(target)
+    if target.exists() and not (is_damaged or _is_work_archive(target)):
+        raise FileExistsError(f"{archive} already exists, so rename it or pass another name.")
 
     selection = _Selection(folder, target)
     content = io.BytesIO()
@@ -70,6 +79,8 @@ def pack_work(archive: str = ARCHIVE) -> None:
         write_atomically(target, content.getvalue())
     except OSError as error:
         raise OSError(f"{archive} cannot be written: {error.strerror or error}.") from None
+    versions = list_versions(selection.contents.items(), progress_file.load_progress())
+    progress_file.add_transferred(versions)
     _report(archive, selection, folder)
 
 
@@ -89,6 +100,10 @@ class _Selection:
         self._characters_left = limits.MAX_WORK_SOURCE_CHARACTERS
         self._with_outputs: dict[PurePosixPath, bytes] = {}
 
+        # A lesson may also be in a home or downloads folder, whose other files aren't course work.
+        signs = [folder / name for name in (MANIFEST, HANDOUT_MARKER, START_PAGE)]
+        self._usual_mode = next((it.stat().st_mode for it in signs if it.exists()), None)
+
         self._add(PurePosixPath(PROGRESS), json.dumps(progress_file.load_progress()).encode())
         sizes = dict(self._walk(PurePosixPath()))
         for path in _sort_by_priority(sizes):
@@ -101,7 +116,7 @@ class _Selection:
         """Yield the path and size of each file that may be packed."""
         file = self._folder / path
         try:
-            if reason := _find_obstacle(path, file):
+            if reason := _find_obstacle(path, file) or self._explain_privacy(path, file):
                 self.left_out[reason].append(path)
             elif not file.is_dir():
                 yield path, file.stat().st_size
@@ -109,8 +124,20 @@ class _Selection:
                 for name in names:
                     if not self._is_skipped(path / name, names):
                         yield from self._walk(path / name)
+            elif path.name not in DEFAULT_STORES:  # the learner may have put files there too
+                self.left_out["a server's store"].append(path)
         except OSError:
             self.left_out["unreadable"].append(path)
+
+    def _explain_privacy(self, path: PurePosixPath, file: Path) -> str:
+        """Return why a file or folder shouldn't be handed in, or "" if it can be."""
+        if not path.parts or _is_beside_lessons(path) or str(path) in COURSE_SUBFOLDERS:
+            return ""
+        if self._usual_mode is None:
+            return "this is no course folder, so only code is packed"
+        if self._usual_mode & _READ_BY_OTHERS and not file.stat().st_mode & _READ_BY_OTHERS:
+            return "only you may read it"
+        return "it may be a secret" if _SECRET_NAME.fullmatch(path.name) else ""
 
     def _is_skipped(self, path: PurePosixPath, siblings: list[str]) -> bool:
         if path.name == MANIFEST:  # the grader would take a backup folder for a course folder

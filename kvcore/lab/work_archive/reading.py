@@ -117,7 +117,8 @@ def _read_files(files: list[ListedFile], root: PurePosixPath) -> PackedWork:
             work.progress.append(_parse_object(content))
         elif file.path.name == MANIFEST:
             work.copied_hashes.update(map(str, _parse_manifest(content).values()))
-        elif file.path.name != HANDOUT_MARKER:  # it would end the updates of the destination
+        # The destination has its own manifest, and a marker would end its updates.
+        if name not in (*_PROGRESS_NAMES, MANIFEST, HANDOUT_MARKER):
             work.files.append((PurePosixPath(name), content))
     return work
 

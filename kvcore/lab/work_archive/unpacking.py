@@ -10,6 +10,12 @@ from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.work_archive.layout import ARCHIVE, LESSON_NAME, find_course_folder, summarize_paths
 from kvcore.lab.work_archive.reading import PackedWork, read_work
+from kvcore.lab.work_archive.versions import (
+    drop_earlier_predictions,
+    fingerprint,
+    get_transferred,
+    list_versions,
+)
 from kvcore.lessons import FLEET, hash_variants, read_manifest, write_atomically
 
 # The start of each hash that a course file had in a release. Archives from before 0.7.0 have no
@@ -22,8 +28,9 @@ _BACKUP_MARK = re.compile(r"(\.old-\d+)+(?=(\.[^.]*)?$)")
 def unpack_work(archive: str = ARCHIVE) -> None:
     """Restore files and progress from an archive that `pack_work` wrote.
 
-    A lesson without edits never replaces one with edits. If both have edits, the one in the folder
-    is backed up, for example as `NAME.old-1.ipynb`. After an interruption, run this again.
+    An unedited lesson, or an earlier version of a file, never replaces your edits. If you edited a
+    file in both places, the one in the folder is backed up, for example as `NAME.old-1.ipynb`.
+    After an interruption, run this again.
 
     Raises:
         FileNotFoundError: The archive is not beside the lessons.
@@ -45,10 +52,13 @@ def unpack_work(archive: str = ARCHIVE) -> None:
     work = read_work(folder / archive)
     restore = _Restore(folder, work)
     try:
-        for progress in work.progress:
-            progress_file.merge_progress(progress)
         for path, content in work.files:
-            restore.add(path, content)
+            if not (path == PurePosixPath(archive) or path.match("work*.zip")):  # zipped by hand
+                restore.add(path, content)
+        for progress in work.progress or [{}]:
+            drop_earlier_predictions(progress, progress_file.load_progress())
+            progress_file.merge_progress(progress)
+            progress_file.add_transferred(list_versions(work.files, progress))
     except KeyboardInterrupt:
         print_message("The restore is incomplete. Run it again to finish it.")
         raise
@@ -67,7 +77,10 @@ class _Restore:
         hashes = {*work.copied_hashes, *map(str, read_manifest(folder).values())}
         self._unedited = {it[:HASH_CHARACTERS] for it in hashes}
         self._unedited.update(RELEASED_HASHES.read_text("ascii").split())
+        self._seen_here = get_transferred(progress_file.load_progress())
+        self._seen_there = set().union(*map(get_transferred, work.progress))
 
+        self._kept: list[PurePosixPath] = []
         self._added: list[PurePosixPath] = []
         self._replaced: list[PurePosixPath] = []
         self._notes: list[str] = []
@@ -106,8 +119,15 @@ class _Restore:
             if backup := self._back_up(target, content, mode):
                 self._added.append(path.with_name(backup.name))
             return
-        elif not self._is_unedited(present) and (backup := self._back_up(target, present, mode)):
-            self._notes.append(f"{path} had other edits here. They are now in {backup.name}.")
+        elif not self._is_unedited(present):
+            is_packed_earlier = fingerprint(path, content) in self._seen_here
+            is_present_earlier = fingerprint(path, present) in self._seen_there
+            if is_packed_earlier and not is_present_earlier:
+                self._kept.append(path)
+                return
+            is_conflict = is_packed_earlier == is_present_earlier
+            if is_conflict and (backup := self._back_up(target, present, mode)):
+                self._notes.append(f"{path} had other edits here. They are now in {backup.name}.")
         if not self._replaced:  # an autosave can open that dialog before the restore ends
             print_message('If JupyterLab reports "File Changed", choose Revert.')
         write_atomically(target, content, mode=mode)
@@ -134,10 +154,15 @@ class _Restore:
         """Print what was restored, what was not, and which tabs are out of date."""
         if restored := summarize_paths([*self._added, *self._replaced]):
             print_message(f"Restored from {archive}: {restored}.")
-        elif not self._left_out:
+        elif not (self._left_out or self._kept):
             print_message(f"This folder already has all the edits in {archive}.")
         if has_progress:
             print_message("Your progress is restored.")
+        if self._kept:
+            print_message(
+                f"Kept, because {archive} has an earlier version: {summarize_paths(self._kept)}. "
+                "To go back to that version, rename your file and run this again."
+            )
         for note in self._notes:
             print_message(note)
         for reason, paths in self._left_out.items():
