@@ -1,11 +1,12 @@
 """Hold back what an answer prints, logs or displays during a check, so that the verdict is first.
 
-A check can call an answer thousands of times, so only the first and last lines are kept. A pdb
-prompt prints them, and lets all later output through.
+A check can call an answer thousands of times, so only the first and last lines are kept, and the
+last plot. A pdb prompt prints the lines, and lets all later output through.
 """
 
 import pdb  # noqa: T100 - sets no breakpoint
 import sys
+from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -28,6 +29,7 @@ class AnswerOutput:
         self._last = ""
         self._later_characters = 0  # after the first lines
         self._later_lines = 0
+        self._png = ""  # in Base64
         self._is_released = False
 
     @contextmanager
@@ -61,7 +63,9 @@ class AnswerOutput:
             count = self._first.count("\n") + self._later_lines
             count += not (self._last or self._first).endswith("\n")
             lines = "1 line" if count == 1 else f"{count:,} lines"
-            show_folded(f"Your code's output ({lines})", self._format().removesuffix("\n"))
+            show_folded(
+                f"Your code's output ({lines})", self._format().removesuffix("\n"), self._png
+            )
 
     def _write(self, original_write: Callable[[str], int], text: str) -> int:
         if self._is_released or not isinstance(text, str):  # The stream reports a wrong type.
@@ -74,8 +78,10 @@ class AnswerOutput:
     ) -> None:
         if self._is_released:
             original_publish(data, *rest, **more)
-        else:
-            self._add(f"{data.get('text/plain', '<displayed object>')}\n")
+            return
+        self._add(f"{data.get('text/plain', '<displayed object>')}\n")
+        if png := data.get("image/png"):
+            self._png = b64encode(png).decode() if isinstance(png, bytes) else str(png)
 
     def _add(self, text: str) -> None:
         # A single write can contain thousands of lines, so the limit may fall inside it.

@@ -106,29 +106,22 @@ def run_task(
             on_cancel(cause)
         loop.when_idle(partial(_locate_and_cancel, loop, main, cause))
 
+    def find_unreported_interrupt() -> BaseException | None:
+        return reason if isinstance(reason, KeyboardInterrupt) and on_cancel is None else None
+
     loop.start_statement()
     try:
         with outside_event_loop(), _handle_interrupts(loop, cancel):
-            # `cancel` only requests the cancellation. The loop must run again for the task to
-            # receive it and clean up.
-            for _ in range(_MAX_CANCEL_ATTEMPTS):
-                try:
-                    value: T = loop.run_until_complete(main)
-                except asyncio.CancelledError:
-                    break
-                except KeyboardInterrupt as interrupt:
-                    if main.done():
-                        raise  # raised inside the coroutine itself
-                    cancel(interrupt)
-                except SimulationStalled as stall:
-                    if main.done():
-                        return main.result()  # it finished before it could be canceled
-                    cancel(stall)
-                else:
-                    is_reported = on_cancel is not None
-                    if isinstance(reason, KeyboardInterrupt) and not is_reported:
-                        break  # the cancellation came too late, or was ignored
-                    return value
+            value = _run_until_done(loop, main, cancel)
+    except asyncio.CancelledError:
+        pass
+    except Exception as error:
+        if interrupt := find_unreported_interrupt():
+            raise interrupt from error  # The error may only describe the task that it hit.
+        raise
+    else:
+        if not find_unreported_interrupt():  # The cancellation can come too late, or be ignored.
+            return value
     finally:
         loop.end_statement()
         loop.describe_wait = str
@@ -136,6 +129,27 @@ def run_task(
             main.cancel()
 
     raise reason or asyncio.CancelledError
+
+
+def _run_until_done(
+    loop: VirtualLoop, main: asyncio.Task[T], cancel: Callable[[BaseException], None]
+) -> T:
+    __tracebackhide__ = True
+    # `cancel` only requests the cancellation. The loop must run again for the task to receive it
+    # and clean up.
+    for _ in range(_MAX_CANCEL_ATTEMPTS):
+        try:
+            loop.run_until_complete(main)
+        except KeyboardInterrupt as interrupt:
+            if main.done():
+                raise  # raised inside the coroutine itself
+            cancel(interrupt)
+        except SimulationStalled as stall:
+            if not main.done():  # It may finish before it can be canceled.
+                cancel(stall)
+        if main.done():
+            return main.result()
+    raise asyncio.CancelledError
 
 
 def _locate_and_cancel(loop: VirtualLoop, main: asyncio.Task[Any], cause: BaseException) -> None:
