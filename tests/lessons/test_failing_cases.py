@@ -1,4 +1,4 @@
-"""The checks of lessons 01 to 09 replay only what failed, and 03a applies its stated limits."""
+"""Checks report and replay what failed, and apply only the stated limits."""
 
 import asyncio
 from contextlib import suppress
@@ -76,3 +76,42 @@ def test_counter_with_a_timeout_shorter_than_its_backoff_passes(timeout, backoff
 
     result = grade("03a", (increment,), [1], timeout_factor=TIMEOUT_FACTOR)
     assert result.status == "PASS", result.text
+
+
+def grade_edit(key, old, new):
+    answers = edit_solution(key, "", old, new).ordered(get(key))
+    return grade(key, answers, timeout_factor=TIMEOUT_FACTOR)
+
+
+@pytest.mark.parametrize(("key", "seconds"), [("06b", 10), ("06b", 30), ("16a", 10)])
+def test_retry_with_long_pauses_passes(key, seconds):
+    result = grade_edit(key, "sleep(0.2)", f"sleep({seconds})")
+    assert result.status == "PASS", result.text
+
+
+@pytest.mark.parametrize(
+    ("key", "old", "new", "text"),
+    [
+        ("03a", ", last=entry.revision", "", "rejected because it expected 'page1' not to exist"),
+        ("03a", "last=entry.revision", "last=number", " more …, "),
+        ("06b", "sleep(0.2)", "sleep(200)", "never returned in 120 simulated seconds"),
+        ("06b", "update(key, value, last=revision)", "put(key, value)", "another writer was first"),
+        (
+            "08b",
+            "update(key, entry.value, last=entries[-1].revision)",
+            'put("limit", entry.value)',
+            "wrote to another key",
+        ),
+        ("16a", "sleep(0.2)", "sleep(200)", "never returned in 90 simulated seconds"),
+    ],
+)
+def test_verdict_says_briefly_what_happened(key, old, new, text):
+    observed = grade_edit(key, old, new).verdict.observed
+    assert text in observed
+    assert len(observed) < 250
+
+
+def test_commit_rule_that_never_commits_fails_the_no_op_case():
+    verdict = grade_edit("05a", "return majority_index", "return commit").verdict
+    assert "no-op" in verdict.observed
+    assert verdict.case.title == "a leader's no-op that reaches all 5 servers"

@@ -223,8 +223,8 @@ async def _check_timeout(harness: TextReadHarness, key: str) -> None:
     try:
         result = await call_answer(harness.get_text, harness.kv, key, seconds=TIMEOUT_SECONDS)
         observed = f"returned {short_repr(result)}"
-    except NeverReturned:
-        observed = "never returned"
+    except NeverReturned as error:
+        observed = str(error)
     except SimulationStalled:
         raise
     except TimeoutError:
