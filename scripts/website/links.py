@@ -53,6 +53,9 @@ class Site:
             target = (file.parent / unquote(url.path)).resolve()
             if not (target.exists() and target.is_relative_to(ROOT)):
                 raise SystemExit(f"{file} links to {url.path}, which is not in the repository.")
+            if target.is_relative_to(course.COURSE / "kvcourse"):  # its page would show solutions
+                tag.unwrap()
+                continue
             self.linked_files.add(target)
             tag[attribute] = url._replace(path=root + locate_page(target)).geturl()
         return link_guides(str(soup), root)

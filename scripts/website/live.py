@@ -75,6 +75,7 @@ def _build_jupyterlite(staging: Path, folder: Path) -> None:
     command = [packages.JUPYTERLITE.absolute() / "bin/python", "-m", "jupyterlite_core", "build"]
     command += ["--contents", staging / "files", "--output-dir", folder.resolve()]
     command += ["--no-sourcemaps", "--apps", "lab"]
+    command += ["--ContentsManager.allow_hidden=True"]  # `unpack_work` reads the manifest
     result = subprocess.run(command, cwd=staging, capture_output=True, text=True, check=False)
     if result.returncode:
         sys.exit(f"JupyterLite didn't build the site:\n{result.stdout}{result.stderr}")

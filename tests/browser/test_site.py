@@ -136,6 +136,7 @@ def test_every_internal_link_leads_to_a_file_and_its_anchor(site):
         ("docs/benchmarks.html", "docs/images/benchmarks.png"),
         ("docs/tour.html", "source/kvcore/raft/rules.py.html"),
     }
+    assert [path for path in pages if "kvcourse" in path] == []  # these files have solutions
 
 
 def test_home_page_animates_and_links_to_first_lesson(site, page, screenshots):
