@@ -18,6 +18,12 @@ function write(model) {
 function initialize({ model }) {
   model.on("change:bundle", () => write(model));
   write(model);
+
+  // Undoing a move or a deletion restores the cell with the still that it had then.
+  const saveState = model.widget_manager.context?.saveState;
+  const onSave = (_, state) => state === "started" && write(model);
+  saveState?.connect(onSave);
+  return () => saveState?.disconnect(onSave);
 }
 
 export default { initialize };

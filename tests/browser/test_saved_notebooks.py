@@ -116,7 +116,10 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
         lab.js("await lesson.context.save(); lesson.dispose();")
         lab.enter(*jupyter)
         lab.open(path)
+    lab.js("lesson.content.activeCellIndex = cells.length - 1;")
+    lab.js("await app.commands.execute('notebook:move-cell-up');")
     use_widgets(lab)
+    lab.js("await app.commands.execute('notebook:undo-cell-action');")  # restores older stills
     page.locator(".kv-still:visible").first.wait_for(state="detached")
     lab.js("await lesson.context.save();")
 
