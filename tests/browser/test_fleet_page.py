@@ -1,5 +1,6 @@
 """Browser test of the `course/examples/fleet` page."""
 
+import signal
 from contextlib import closing
 
 import pytest
@@ -36,8 +37,13 @@ def test_page_shows_rollout_progress(chromium, screenshots, tmp_path):
 
         page.set_viewport_size({"width": 375, "height": 800})
         page.locator('#picture svg[width="343"]').wait_for()  # drawn narrower, not scaled down
-        example.close()
+        button = page.get_by_role("button", name="a good configuration")
+        button.click()
+        example.process.send_signal(signal.SIGINT)
         status.filter(has_text="Disconnected").wait_for()
+        assert button.is_disabled()
+        button.evaluate("button => button.onclick({})")  # a click just before the page noticed
+        assert example.process.wait() == 0
         assert page.locator("#servers").inner_text() == ""
         browser.close()
     assert thrown == []
