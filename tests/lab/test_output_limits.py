@@ -80,6 +80,13 @@ def test_output_within_the_limit_arrives_whole_in_few_messages(kernel):
         assert len(kernel.sent) < 100
 
 
+def test_alternating_streams_lose_no_text(kernel):
+    streams = [kernel.stdout, kernel.stderr] * MAX_OUTPUTS * 3
+    kernel.run(lambda: [print("line", n, file=stream) for n, stream in enumerate(streams)])
+    assert "".join(text for _, text in kernel.sent) == format_lines(len(streams))
+    assert len(kernel.sent) < MAX_OUTPUTS + 100
+
+
 def test_first_lines_are_sent_at_once_and_a_timer_sends_a_later_batch(kernel):
     kernel.run(lambda: None)
     kernel.print_lines(3)  # as a background task would
@@ -95,9 +102,6 @@ FLOODS = {
     "lines": lambda kernel: kernel.print_lines(MAX_LINES * 3),
     "one write of many lines": lambda kernel: kernel.stdout.write("x\n" * MAX_CHARACTERS),
     "one long line": lambda kernel: kernel.stdout.write("x" * MAX_CHARACTERS * 3),
-    "both streams": lambda kernel: [
-        stream.write("x") for stream in [kernel.stdout, kernel.stderr] * MAX_OUTPUTS * 3
-    ],
     "displays": lambda kernel: [kernel.display_pub.publish("x") for _ in range(MAX_OUTPUTS * 3)],
     "large displays": lambda kernel: [
         kernel.display_pub.publish({"text/plain": "x" * MAX_CHARACTERS}) for _ in range(MAX_OUTPUTS)

@@ -18,7 +18,7 @@ from typing import Any
 MAX_LINES = 5_000
 MAX_CHARACTERS = 500_000
 MAX_DISPLAY_CHARACTERS = 5_000_000  # about 100 plots
-MAX_OUTPUTS = 200  # displays, and changes between stdout and stderr
+MAX_OUTPUTS = 200  # displays; also the changes between stdout and stderr
 _TAIL_WRITES = 40
 _TAIL_CHARACTERS = 1_000  # of each write
 _BATCH_SECONDS = 0.2
@@ -26,7 +26,7 @@ _MESSAGE_SECONDS = 0.03
 # The page renders about this much in the time of one message.
 _MESSAGE_LINES = 200
 _MESSAGE_CHARACTERS = 20_000
-_FULL = "\n[Too much output for a browser tab. Its end will appear when the cell stops.]\n"
+_FULL = "\n[Too much output for a browser tab. The rest is dropped, except for its end.]\n"
 
 
 class _TokenBucket:
@@ -104,7 +104,10 @@ class OutputLimiter:
     def _add_text(self, name: str, text: str) -> None:
         if not isinstance(text, str):
             raise TypeError(f"write() argument must be str, not {type(text).__name__}")
-        head = self._take_head(name, text) if text and not self._is_full else ""
+        # Each change of stream is an output of its own. Later text loses only its color.
+        if self._changes_left <= 0:
+            name = "stdout"
+        head = self._take_head(text) if text and not self._is_full else ""
         if head:
             self._add_to_batch(name, head)
         if len(head) < len(text):
@@ -112,11 +115,8 @@ class OutputLimiter:
                 partial(self._publish_text, name, text[len(head) :][-_TAIL_CHARACTERS:])
             )
 
-    def _take_head(self, name: str, text: str) -> str:
+    def _take_head(self, text: str) -> str:
         """Return as much of a text as the limits allow, and count it."""
-        self._outputs_left -= name != self._stream_name
-        if self._outputs_left < 0:
-            return ""
         head = text[: self._characters_left]
         if head.count("\n") >= self._lines_left:
             head = "".join(head.splitlines(keepends=True)[: self._lines_left])
@@ -128,6 +128,7 @@ class OutputLimiter:
         if name != self._stream_name:
             self._flush()
             self._stream_name = name
+            self._changes_left -= 1
         self._batch.append(text)
         if self._batches.take():
             self._flush()
@@ -194,6 +195,7 @@ class OutputLimiter:
     def _reset_size(self) -> None:
         self._lines_left, self._characters_left = MAX_LINES, MAX_CHARACTERS
         self._outputs_left, self._display_characters_left = MAX_OUTPUTS, MAX_DISPLAY_CHARACTERS
+        self._changes_left = MAX_OUTPUTS
         self._is_full = False
         self._tail.clear()
 
