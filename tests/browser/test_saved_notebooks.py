@@ -116,6 +116,8 @@ def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
         lab.js("await lesson.context.save(); lesson.dispose();")
         lab.enter(*jupyter)
         lab.open(path)
+    # Undo groups changes that come close together, and would remove the new cells too.
+    lab.js("lesson.content.model.sharedModel.clearUndoHistory();")
     lab.js("lesson.content.activeCellIndex = cells.length - 1;")
     lab.js("await app.commands.execute('notebook:move-cell-up');")
     use_widgets(lab)
