@@ -95,7 +95,7 @@ async def call_answer(
 
 
 def describe_outcome(result: object, error: BaseException | None) -> str:
-    """Say how a call ended: "returned 3", "raised TimeoutError" or "never returned"."""
+    """Say how a call ended: "returned 3", "raised TimeoutError" or "never returned in …"."""
     if isinstance(error, sandbox.NeverReturned):
-        return "never returned"
+        return str(error)
     return f"raised {type(error).__name__}" if error else f"returned {short_repr(result)}"
