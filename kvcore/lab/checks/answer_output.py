@@ -21,7 +21,7 @@ _LINE_CHARACTERS = 200  # on average, because a line can be arbitrarily long
 
 
 class AnswerOutput:
-    """The first and last lines of an answer's output, as text."""
+    """The first and last lines of an answer's output, and its last plot."""
 
     def __init__(self) -> None:
         self._stdout = sys.stdout  # An answer may replace it.
