@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple, TextIO
 
 from kvcore.portable import IS_WINDOWS
+from kvcore.storage.files import sync_descriptor
 
 OLDEST_PYTHON = (3, 11)
 SYNCS_COUNT = 10
@@ -294,13 +295,12 @@ def _check_disk() -> Iterator[Finding]:
 def _measure_fsync_ms() -> float:
     """Return the median fsync latency in the current directory, in milliseconds."""
     times = []
-    sync = getattr(os, "fdatasync", os.fsync)
     with tempfile.TemporaryFile(dir=".") as file:
         for _ in range(SYNCS_COUNT):
             file.write(b"x" * 512)
             file.flush()
             start = time.perf_counter()
-            sync(file.fileno())
+            sync_descriptor(file.fileno())
             times.append((time.perf_counter() - start) * 1000)
     return max(statistics.median(times), 0.001)
 

@@ -4,8 +4,9 @@ A log that has lost its end looks like one whose last writes were never synced, 
 kept in another file. An engine overwrites the marker after each fsync and before the resulting
 acks, and refuses to open if recovery finds fewer writes.
 
-The marker is never fsynced. Whatever a power cut leaves is a lower bound or invalid, so it can't
-cause a refusal. An invalid marker only warns: if it is the one damaged file, the log is intact.
+The acks don't wait for the marker to be fsynced. Whatever a power cut leaves is a lower bound or
+invalid, so it can't cause a refusal. An invalid marker only warns: if it is the one damaged file,
+the log is intact.
 """
 
 from struct import Struct
