@@ -4,9 +4,12 @@ Each test copies the store and its sync report at the moments when a kill is mos
 truncates the copy as far as the report allows, and opens it.
 """
 
+import os
 import shutil
 from contextlib import closing
 from random import Random
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,6 +26,16 @@ class WorstCase(Random):
 
     def randint(self, low, _high):
         return low
+
+
+class Listing(list):
+    """A result of `os.scandir`."""
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_error):
+        pass
 
 
 class CrashImages(SyncReport):
@@ -67,6 +80,21 @@ def test_rocksdb_opens_after_power_cut_during_report(report, rocks):
     rocks.write(Batch([(b"key", b"value")]))
     rocks.sync()
     assert [read_key(rocks_store(image)) for image in report.images[-2:]] == [None, b"value"]
+
+
+def test_rocksdb_report_ignores_sizes_in_directory_listings(report, rocks, monkeypatch):
+    """A model of Windows, whose listing keeps the size that an open file had earlier."""
+    listing = [
+        SimpleNamespace(name=path.name, path=str(path), stat=Mock(return_value=path.stat()))
+        for path in report.store.glob("db/*")
+    ]
+    rocks.write(Batch([(b"key", b"value")]))
+    with monkeypatch.context() as patched:
+        patched.setattr(report, "save_image", lambda: None)
+        patched.setattr(os, "scandir", lambda _path: Listing(listing))
+        rocks.sync()
+    report.save_image()
+    assert read_key(rocks_store(report.images[-1])) == b"value"
 
 
 def test_rocksdb_opens_after_write_concurrent_with_sync(report, rocks, monkeypatch):
