@@ -12,6 +12,7 @@ from kvcore.jetstream.actions import ProposeMeta, ProposeStream
 from kvcore.jetstream.commands import (
     Acked,
     AssignPeers,
+    Barrier,
     CommandDecodeError,
     Copy,
     CreateConsumer,
@@ -20,6 +21,7 @@ from kvcore.jetstream.commands import (
     DeleteMessage,
     DeleteStream,
     Expire,
+    ForgetChange,
     PauseConsumer,
     Publish,
     Purge,
@@ -30,6 +32,7 @@ from kvcore.jetstream.commands import (
     decode_meta,
     decode_stream,
     encode,
+    encode_meta,
 )
 from tests.support.api_harness import ApiHarness
 
@@ -66,7 +69,9 @@ meta_commands = st.one_of(
     st.builds(CreateStream, st.binary(max_size=60), text, number, st.booleans(), names, text),
     st.builds(UpdateStream, st.binary(max_size=60), text, number, st.booleans(), names, text),
     st.builds(DeleteStream, text, text, number),
-    st.builds(AssignPeers, text, number, names, text, number, st.booleans()),
+    st.builds(AssignPeers, text.filter(bool), number, names, text, number, st.booleans()),
+    st.builds(Barrier),
+    st.builds(ForgetChange, number.filter(bool), number),
 )
 
 
@@ -77,7 +82,12 @@ def test_stream_command_round_trips(command):
 
 @given(meta_commands)
 def test_meta_command_round_trips(command):
-    assert decode_meta(encode(command)) == command
+    assert decode_meta(encode_meta(command)) == command
+
+
+def test_bookkeeping_commands_are_moves_of_no_stream_to_the_previous_release():
+    assert encode_meta(Barrier()) == encode(AssignPeers("", 0, (), "", 0))
+    assert encode_meta(ForgetChange(7, 9)) == encode(AssignPeers("", 7, (), "", 9))
 
 
 @given(stream_commands | meta_commands, st.data())

@@ -17,6 +17,8 @@ from kvcore.jetstream.stream.sources import Origin, OriginBatch
 from kvcore.node.config import ClusterConfig, NodeConfig
 from kvcore.node.routing import protocol
 from kvcore.node.routing.protocol import (
+    ChangeQuery,
+    ChangeReply,
     CopyReply,
     CopyRequest,
     FrameError,
@@ -88,6 +90,8 @@ EXAMPLES: list[protocol.Frame] = [
         ),
     ),
     LeaveRequest(7),
+    ChangeQuery(7, 9),
+    ChangeReply(7, 9),
     LeaveReply(7),
     LeaderReport(7, is_leaderless=True, has_lost_log=False, voters=("a", "b"), last=(2, 3)),
     LeaderReport(7, is_leaderless=True, has_lost_log=True),

@@ -174,5 +174,5 @@ class MetaOutcome(FrozenStruct):
 
     reply: str
     time: Nanos  # when this server learned of the outcome, by its own clock
-    result: MetaResult
+    result: MetaResult | None  # None if the command concerns no stream's assignment
     kind: str  # the command's class name

@@ -3,14 +3,14 @@
 Streams that source from each other would copy forever, so `forms_cycle` detects any cycle,
 regardless of filters.
 
-`check_source_count` runs when the request arrives rather than at apply time, so it cannot change
-the outcome of commands that are already in the log.
+`check_source_count` and `check_origin_retention` run when the request arrives rather than at apply
+time, so they cannot change the outcome of commands that are already in the log.
 
 Origins in other domains, user-supplied consumers, and mapping functions other than `wildcard` are
 not supported.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from itertools import combinations
 from typing import cast
 
@@ -34,12 +34,41 @@ _FILTER_ERRORS = {
 
 def check_source_count(config: StreamConfig) -> None:
     """Raise `ConfigError` if there are too many sources and filters to compare pairwise."""
-    documents = [config.mirror or {}, *config.sources]
+    documents = [config.mirror, *config.sources] if config.mirror else config.sources
     filters = [cast("list[object]", source.get("subject_transforms") or []) for source in documents]
     if sum(max(len(transforms), 1) for transforms in filters) > limits.MAX_PATTERNS:
         limit = limits.MAX_PATTERNS
         text = f"too many sources and source filters, maximum allowed is {limit}"
         raise ConfigError(invalid_config(text))
+
+
+def check_origin_retention(
+    config: StreamConfig, before: StreamConfig | None, others: Iterable[StreamConfig]
+) -> ApiError | None:
+    """Return an error if a creation or an edit makes a stream copy one without limits retention.
+
+    A copy is not a consumer, so such an origin would remove messages before they are copied.
+    `before` is the stream's current configuration; the pairs that it is already part of can stay.
+    """
+    added = _list_origin_names(config) - (_list_origin_names(before) if before else set())
+    starts_removing = config.retention not in ("limits", before and before.retention)
+    for other in others if added or starts_removing else ():
+        if other.name in added and other.retention != "limits":
+            return _describe_lossy_copy(config, other)
+        if starts_removing and config.name in _list_origin_names(other):
+            return _describe_lossy_copy(other, config)
+    return None
+
+
+def _list_origin_names(config: StreamConfig) -> set[str]:
+    return {origin.name for origin in origins_of(config)}
+
+
+def _describe_lossy_copy(copy: StreamConfig, origin: StreamConfig) -> ApiError:
+    return invalid_config(
+        f"stream {copy.name} can not mirror or source {origin.name} with {origin.retention} "
+        "retention, because it would miss messages: an origin needs limits retention"
+    )
 
 
 def check_origins(config: StreamConfig) -> None:

@@ -56,6 +56,7 @@ class Hello(FrozenStruct, tag="hello"):
         was_standalone: Whether it ran standalone and no server has joined it since.
         members: The meta group's members, while a peer is looking for a cluster to join.
         has_leader: Whether the meta group has a leader, under the same condition.
+        confirms_changes: Whether it accepts a `ChangeQuery`, which 0.6.9 doesn't.
     """
 
     name: str
@@ -83,6 +84,7 @@ class Hello(FrozenStruct, tag="hello"):
     was_standalone: bool = False
     members: tuple[str, ...] = ()
     has_leader: bool = False
+    confirms_changes: bool = False
 
 
 class InterestChange(PackedStruct, tag=1):
@@ -189,9 +191,22 @@ class LeaderReport(PackedStruct, tag=9):
     last: tuple[Uint64, Uint64] = (0, 0)
 
 
-_PackedControlFrame: TypeAlias = (
-    StreamsQuery | CopyRequest | CopyReply | LeaveRequest | LeaveReply | LeaderReport
-)
+class ChangeQuery(PackedStruct, tag=13):
+    """Asks a stream's leader whether the move or edit at meta log position `index` is complete."""
+
+    gid: Uint64
+    index: Uint64
+
+
+class ChangeReply(PackedStruct, tag=14):
+    """Confirms the change of a `ChangeQuery`. There is no negative reply."""
+
+    gid: Uint64
+    index: Uint64
+
+
+_MembershipFrame: TypeAlias = LeaveRequest | LeaveReply | LeaderReport | ChangeQuery | ChangeReply
+_PackedControlFrame: TypeAlias = StreamsQuery | CopyRequest | CopyReply | _MembershipFrame
 ControlFrame: TypeAlias = _PackedControlFrame | StreamsReply
 
 

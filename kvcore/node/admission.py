@@ -1,0 +1,170 @@
+"""The meta leader's checks of a request to create or edit a stream, before it proposes it.
+
+    it would make a mirror or source miss messages                  → reject it
+    it takes a name or a subject that old replicas may still serve  → wait briefly, then reject it
+
+Old replicas would acknowledge writes that seem to reach the new stream, and then lose them.
+
+These rules can't be part of `Meta.apply`, whose outcomes must be the same in every release. So they
+must also count the commands that are proposed but not yet applied.
+"""
+
+from collections.abc import Iterator
+from typing import Protocol
+
+from kvcore import limits
+from kvcore.jetstream import errors
+from kvcore.jetstream.api.api import Api
+from kvcore.jetstream.clocks import Clock
+from kvcore.jetstream.commands import CreateStream, DeleteStream, MetaCommand, UpdateStream
+from kvcore.jetstream.errors import ApiError, ConfigError
+from kvcore.jetstream.placement import PlacementView
+from kvcore.jetstream.stream.config import StreamConfig, from_json
+from kvcore.jetstream.stream.config_rules import normalize_config
+from kvcore.jetstream.stream.source_rules import check_origin_retention
+from kvcore.jetstream.unconfirmed import Change
+from kvcore.limits import Nanos
+from kvcore.nats.subject import any_overlap
+from kvcore.node.consensus.meta_log import MetaLog
+from kvcore.node.replies import ApiReplies
+from kvcore.structs import FrozenStruct
+
+
+class ChangeTracker(Protocol):
+    """Tracks unconfirmed changes on the meta leader; implemented by `Confirmations`."""
+
+    def list_changes(self) -> list[Change]:
+        """Return the changes that this leader has not confirmed."""
+
+    def list_awaited_servers(self, change: Change) -> set[str]:
+        """Return the servers whose replies could confirm a change."""
+
+
+class _Request(FrozenStruct):
+    command: CreateStream | UpdateStream
+    config: StreamConfig
+    expires_at: Nanos
+
+
+class Admission:
+    """Proposes the meta commands of API requests. A standalone server has no `view`."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        replies: ApiReplies,
+        meta: MetaLog,
+        api: Api,
+        view: PlacementView | None,
+        confirmations: ChangeTracker | None,
+    ) -> None:
+        self._clock = clock
+        self._replies = replies
+        self._meta = meta
+        self._api = api
+        self._view = view
+        self._confirmations = confirmations
+        self._proposed: dict[int, _Request] = {}  # by log index, until they are applied
+        self._waiting: list[tuple[_Request, int]] = []  # with the index of the awaited change
+        self._waiting_bytes = 0
+
+    def submit(self, command: MetaCommand) -> None:
+        """Propose a command now or later, or reject it."""
+        if isinstance(command, CreateStream | UpdateStream) and (config := _parse_config(command)):
+            self._admit(_Request(command, config, self._clock.now + limits.NAME_REUSE_WAIT_NS))
+        else:
+            self._meta.propose(command, self._view)
+
+    def poll(self) -> None:
+        """Propose or reject the waiting requests that need not wait any longer."""
+        unconfirmed = {change.index for change in self._list_changes()}
+        for request, index in self._take_waiting():
+            if index in unconfirmed and self._clock.now < request.expires_at:
+                self._add_waiting(request, index)
+            else:
+                self._admit(request)
+
+    def deadline(self) -> Nanos | None:
+        """Return when the oldest waiting request fails, or None."""
+        return self._waiting[0][0].expires_at if self._waiting else None
+
+    def step_down(self) -> None:
+        """Reject the waiting requests."""
+        self._proposed.clear()
+        for request, _ in self._take_waiting():
+            self._reject(request, errors.SYSTEM_UNAVAILABLE)
+
+    def _add_waiting(self, request: _Request, index: int) -> None:
+        self._waiting.append((request, index))
+        self._waiting_bytes += limits.READ_OVERHEAD_BYTES + len(request.command.config_json)
+
+    def _take_waiting(self) -> list[tuple[_Request, int]]:
+        waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
+        return waiting
+
+    def _admit(self, request: _Request) -> None:
+        group = self._meta.group
+        while self._proposed and (index := next(iter(self._proposed))) <= group.applied:
+            del self._proposed[index]
+        assignment = self._meta.machine.streams.get(request.config.name)
+        before = assignment.config if assignment is not None else None
+
+        change = self._find_conflict(request, before) if self._confirmations else None
+        is_full = self._waiting_bytes >= limits.MAX_WAITING_READS_BYTES
+        if change is None:
+            if error := check_origin_retention(request.config, before, self._list_configs()):
+                self._reject(request, error)
+            elif index := self._meta.propose(request.command, self._view):
+                self._proposed[index] = request
+        elif self._clock.now < request.expires_at and not is_full:
+            self._add_waiting(request, change.index)
+            group.wake()
+        elif change.index and self._confirmations is not None:
+            servers = sorted(self._confirmations.list_awaited_servers(change))
+            self._reject(request, errors.still_served(change.name, servers))
+        else:
+            self._reject(request, errors.SYSTEM_UNAVAILABLE)
+
+    def _find_conflict(self, request: _Request, before: StreamConfig | None) -> Change | None:
+        """Return a change that frees the name or a new subject, but is not yet confirmed."""
+        name, changes = request.config.name, self._list_changes()
+        changes += self._list_proposed_changes(name)
+        if isinstance(request.command, CreateStream):
+            # An existing stream keeps its name, unless its deletion is already proposed.
+            for change in changes:
+                if change.name == name and (before is None or not change.index):
+                    return change
+        added = sorted(set(request.config.subjects).difference(before.subjects if before else ()))
+        others = (change for change in changes if added and change.name != name)
+        return next((change for change in others if any_overlap(added, change.subjects)), None)
+
+    def _list_changes(self) -> list[Change]:
+        return self._confirmations.list_changes() if self._confirmations else []
+
+    def _list_proposed_changes(self, name: str) -> list[Change]:
+        """Return what proposed deletions, and edits of other streams, may free. The index is 0."""
+        edits = (each for each in self._proposed.values() if isinstance(each.command, UpdateStream))
+        names = {edit.config.name for edit in edits} - {name}
+        names |= {
+            each.name for each in self._meta.group.proposals if isinstance(each, DeleteStream)
+        }
+        configs = (config for config in self._list_configs() if config.name in names)
+        return [Change(0, each.name, subjects=each.subjects) for each in configs] if names else []
+
+    def _list_configs(self) -> Iterator[StreamConfig]:
+        """Yield the applied configurations and the proposed ones."""
+        yield from (assignment.config for assignment in self._meta.machine.streams.values())
+        yield from (request.config for request in self._proposed.values())
+
+    def _reject(self, request: _Request, error: ApiError) -> None:
+        command = request.command
+        response_type = "stream_create" if isinstance(command, CreateStream) else "stream_update"
+        if command.reply:
+            self._replies.send(command.reply, self._api.reject(response_type, error))
+
+
+def _parse_config(command: CreateStream | UpdateStream) -> StreamConfig | None:
+    try:
+        return normalize_config(from_json(command.config_json))
+    except ConfigError:
+        return None  # `apply` rejects it with the proper error
