@@ -36,6 +36,7 @@ from kvcore.server.config.cluster_settings import (
     RouteAddress,
     is_loopback_ip,
     read_route,
+    resolve_advertise,
 )
 from kvcore.server.handshake import Handshake, HandshakeError, Introduction, RejectionCode
 from kvcore.server.link import PeerLink
@@ -112,7 +113,9 @@ class Mesh:
         """Start accepting peer connections and dialing the configured routes."""
         settings, port = self._settings, listener.port
         host = "*" if settings.host in ("0.0.0.0", "::", "") else settings.host  # noqa: S104
-        self._address = settings.advertise or RouteAddress(host, port).address
+        self._address = RouteAddress(host, port).address
+        if settings.advertise:
+            self._address = resolve_advertise(settings.advertise, port)
         self._listener = listener
         await listener.accept(
             lambda: self._create_link(None),

@@ -21,10 +21,12 @@ Session tickets, revocation lists and reloading certificates are not supported.
 import asyncio
 import ssl
 from collections.abc import Callable
+from pathlib import Path
 from typing import cast
 
-from kvcore.limits import SECOND_NS
+from kvcore.limits import MIB, SECOND_NS
 from kvcore.server.config.auth_settings import TlsSettings
+from kvcore.server.config.input_limits import MAX_TLS_FILE_BYTES
 from kvcore.server.driver import Driver
 from kvcore.server.listener import Connection, Listener
 
@@ -45,7 +47,10 @@ def make_context(settings: TlsSettings) -> ssl.SSLContext:
     if "-----BEGIN" in settings.cert_file + settings.key_file + settings.ca_file:
         # The error below would print the private key as a file name.
         raise TlsError("cert_file, key_file and ca_file take a path, not the file's contents")
+    names = [name for name in (settings.cert_file, settings.key_file, settings.ca_file) if name]
     try:
+        for name in names:
+            _check_file(Path(name))
         context = ssl.create_default_context(
             ssl.Purpose.CLIENT_AUTH, cafile=settings.ca_file or None
         )
@@ -54,9 +59,7 @@ def make_context(settings: TlsSettings) -> ssl.SSLContext:
             settings.cert_file, settings.key_file, password=_reject_encrypted_key
         )
     except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
-        files = ", ".join(
-            name for name in (settings.cert_file, settings.key_file, settings.ca_file) if name
-        )
+        files = ", ".join(names)
         raise TlsError(f"can't use the TLS files {files}: {_describe_error(error)}") from error
     if settings.verify:
         context.verify_mode = ssl.CERT_REQUIRED
@@ -83,6 +86,14 @@ def make_dialing_context(settings: TlsSettings) -> ssl.SSLContext:
     except (OSError, ValueError) as error:
         raise TlsError(f"can't use the cluster's TLS files: {_describe_error(error)}") from error
     return context
+
+
+def _check_file(path: Path) -> None:
+    """Reject what OpenSSL would read without end, such as a device."""
+    if path.stat().st_size > MAX_TLS_FILE_BYTES or not path.is_file():
+        raise ValueError(
+            f"{path} must be a regular file of at most {MAX_TLS_FILE_BYTES // MIB} MiB"
+        )
 
 
 def _reject_encrypted_key() -> str:

@@ -135,7 +135,7 @@ def test_http_monitoring_in_a_configuration_file(tmp_path, text, host, port):
 def test_usage_lists_every_supported_flag():
     text = flags.usage()
     for flag in flags.FLAGS:
-        if flag.kind != "unsupported":
+        if flag.help:
             assert all(name in text for name in flag.names)
 
 
@@ -259,7 +259,7 @@ def test_a_variable_may_come_from_the_environment(file):
         ("authorization { users: [{nkey: UABC}] }", 1, "invalid public user nkey"),
         (f"authorization {{ users: [{{nkey: {NKEY}, user: a}}] }}", 1, "can't also have a name"),
         (f"authorization {{ users: [{{nkey: {NKEY[:-1]}A}}] }}", 1, "invalid public user nkey"),
-        ("authorization { user: a }\n", 1, "must be set together"),
+        ("authorization { password: a }\n", 1, "must be set together"),
         ("authorization { user: a, password: '$2a$10$x' }", 1, "bcrypt"),
         ("server_name: 'never ends\n", 1, "unterminated"),
         ("ping_interval: 2x\n", 1, "expected a duration"),
@@ -374,7 +374,6 @@ def test_timers_flag_selects_raft_timers(name, timers):
     ("words", "message"),
     [
         (["--routes", THREE], "need a peer address: add --cluster"),
-        (["--cluster_name", "c"], "need a peer address: add --cluster"),
         (["--timers", "nats"], "need a peer address: add --cluster"),
         ([*JOINED[2:], "--routes", THREE], "a server name: -n or --server_name"),
         ([*JOINED[:2], *JOINED[4:], "--routes", THREE], "a name: --cluster_name"),
@@ -382,14 +381,14 @@ def test_timers_flag_selects_raft_timers(name, timers):
         ([*JOINED, "--routes", "x"], "--routes: expected an address such as nats://"),
         ([*JOINED, "--routes", "nats://u:p@x"], "expected an address.*port is missing"),
         ([*JOINED, "--routes", "nats://u@x:1"], "user and password must be set together"),
-        ([*JOINED, "--routes", "http://x:1"], "expected an address such as"),
+        ([*JOINED, "--routes", "nats://x:1/path"], "expected an address such as"),
         ([*JOINED, "--routes", "nats://x:99999"], "expected an address such as"),
         ([*JOINED, "--routes", THREE, "--timers", "slow"], "kvcore or nats, not 'slow'"),
         ([*JOINED, "--routes", THREE, "--cluster_size", "-1"], "1 or more"),
         ([*JOINED, "--routes", THREE, "--cluster_name", "a b"], "must not contain whitespace"),
         ([*JOINED, "--routes", THREE, "--cluster", "nats://u:$2a$10$x@h:1"], "can't be a hash"),
         ([*JOINED, "--routes", THREE, "--cluster_secret_file", "/nowhere"], "/nowhere: No such"),
-        ([*JOINED, "--routes", THREE, "--cluster_advertise", "x"], "--cluster_advertise: expected"),
+        ([*JOINED, "--routes", THREE, "--cluster_advertise", ":"], "--cluster_advertise: expected"),
     ],
 )
 def test_invalid_cluster_settings_error_suggests_remedy(words, message):

@@ -39,6 +39,8 @@ def walk(section="top level", template="%s", prefix=""):
             path = "accounts.A." if name == "accounts" else f"{prefix}{name}."
             if name == "users":
                 block %= "user: u, password: p\n%s"
+            elif name == "cluster":
+                block %= "port: 6222\n%s"
             elif name == "tls":
                 block %= "cert_file: c, key_file: k, ca_file: a\n%s"
             yield from walk(option.section, template % f"{name} {block}", path)
@@ -68,7 +70,7 @@ def test_ignored_options_warn_by_name(load):
 
 
 def test_rejected_options_are_named_even_when_used_as_variables(load):
-    for path, text in list_positions("rejected", "rejected unless off"):
+    for path, text in list_positions("rejected", "rejected unless off", "rejected unless empty"):
         for value in ("true", f"true\nother: ${path.rpartition('.')[2]}"):
             with pytest.raises(SettingsError, match=re.escape(f": {path} is not supported: ")):
                 load(text % value)
@@ -77,6 +79,14 @@ def test_rejected_options_are_named_even_when_used_as_variables(load):
 def test_unsupported_features_may_be_switched_off(load):
     for _, text in list_positions("rejected unless off"):
         assert load(text % "false").warnings == load(text % "0").warnings == ()
+
+
+def test_unsupported_features_may_be_empty(load):
+    for _, text in list_positions("rejected unless empty"):
+        assert load(text % "[]").warnings == load(text % "{}").warnings == ()
+    for _, text in list_positions("rejected", "rejected unless off"):
+        with pytest.raises(SettingsError, match="is not supported"):
+            load(text % "''")
 
 
 def test_every_honored_option_is_read(load):

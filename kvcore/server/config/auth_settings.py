@@ -16,9 +16,9 @@ without their own permissions. Unsupported options are rejected, because an oper
 rely on a restriction that is not enforced.
 
 All users share one account, so a file may define only the system account (`system_account`, `$SYS`
-by default) and one other. If only the system account has users, as for `nats server report`, other
-clients connect anonymously. JWTs and certificate-based identities (`verify_and_map`) are not
-supported.
+by default) and one other. If it defines only the system account, as for `nats server report`, and
+no `authorization` block, other clients connect anonymously. JWTs and certificate-based identities
+(`verify_and_map`) are not supported.
 """
 
 import re
@@ -42,8 +42,10 @@ from kvcore.server.config.conf import (
     as_number,
     as_switch,
     as_text,
+    read_switch,
     text_reader,
 )
+from kvcore.server.config.input_limits import MAX_BCRYPT_COST
 from kvcore.structs import FrozenStruct
 
 Version: TypeAlias = Literal["1.2", "1.3"]
@@ -63,16 +65,24 @@ class TlsSettings(FrozenStruct):
 
 
 def _read_authorization(builder: SettingsBuilder, entry: ConfigEntry) -> None:
-    block = as_block(entry)
+    block = dict(as_block(entry))
+    builder.values["has_authorization"] = True
     if "token" in block:
-        builder.values["token"] = as_text(block["token"])
+        builder.values["token"] = _read_secret(block["token"])
     if "timeout" in block:
         builder.values["auth_timeout"] = as_duration(block["timeout"])
+
+    for key in ("user", "password", "token"):
+        if key in block and not as_text(block[key]):  # as in nats-server, empty means unset
+            del block[key]
     if "password" in block and "user" not in block:
         is_variable = block["password"].used and "users" in block
         if not is_variable:
             raise ConfError(entry.line, "user and password must be set together")
-    _add_users(builder, block, entry.line)
+    if "user" in block and "password" not in block:
+        builder.values["needs_sole_login"] = True
+
+    _add_users(builder, [(block, entry.line)])
     if "default_permissions" in block and (
         "token" in block or not block.keys() & {"user", "users"}
     ):
@@ -81,14 +91,19 @@ def _read_authorization(builder: SettingsBuilder, entry: ConfigEntry) -> None:
 
 def _read_accounts(builder: SettingsBuilder, entry: ConfigEntry) -> None:
     """Add the users of all accounts. `check_accounts` validates the accounts themselves."""
+    if isinstance(entry.value, list):  # only names
+        blocks = {as_text(item): ConfigEntry({}, item.line) for item in entry.value}
+    else:
+        blocks = as_block(entry)
+
     accounts: list[_Account] = []
-    for name, account in as_block(entry).items():
-        users_before = _count_users(builder.values)
+    for name, account in blocks.items():
         block = as_block(account)
         if "jetstream" in block:
             _check_account_jetstream(block["jetstream"])
-        _add_users(builder, block, account.line)
-        accounts.append(_Account(name, account.line, _count_users(builder.values) - users_before))
+        users = as_list(block["users"]) if "users" in block else []
+        accounts.append(_Account(name, account.line, len(users)))
+    _add_users(builder, [(as_block(account), account.line) for account in blocks.values()])
     builder.values["accounts"] = accounts
 
 
@@ -124,59 +139,101 @@ def check_accounts(values: dict[str, object]) -> None:
     if others and others[0].users and (has_global_users or values.get("token")):
         problem = f"kvcore can't isolate accounts.{others[0].name} from the authorization block"
         raise ConfError(others[0].line, f"{problem}: define all users in one of them")
-    system_users = sum(account.users for account in accounts if account.name == system)
-    has_only_system_users = 0 < system_users == _count_users(values)
-    if has_only_system_users and not (values.get("token") or values.get("no_auth_user")):
+
+    has_authorization = values.pop("has_authorization", False)
+    if _count_users(values) and not (others or has_authorization or values.get("no_auth_user")):
         values["allows_anonymous"] = True
 
 
-def _check_account_jetstream(entry: ConfigEntry) -> None:
-    if entry.value not in ("enabled", "enable", "true", "on", "yes", True):
-        raise ConfError(
-            entry.line, "an account's jetstream must be enabled; set limits in jetstream{}"
-        )
+def check_certificate_users(file: dict[str, ConfigEntry], values: Mapping[str, object]) -> None:
+    """Reject users without a password if an ignored block, like `websocket`, maps certificates.
 
+    nats-server then requires a certificate of those users on every port.
 
-def _add_users(builder: SettingsBuilder, block: dict[str, ConfigEntry], line: Line) -> None:
-    default = _read_permissions(block.get("default_permissions"))
-    if "user" in block:
-        _add_user(builder, block, line, default)
-    if "users" in block:
-        for item in as_list(block["users"]):
-            _add_user(builder, as_block(item), item.line, default)
-
-
-def _add_user(
-    builder: SettingsBuilder, block: dict[str, ConfigEntry], line: Line, default: Permissions | None
-) -> None:
-    permissions = _read_permissions(block.get("permissions")) or default
-    name, password, nkey = block.get("user"), block.get("password"), block.get("nkey")
-    if nkey is not None:
-        if name is not None or password is not None:
-            raise ConfError(line, "a user with an nkey can't also have a name or password")
-        if public_key(as_text(nkey)) is None:
-            raise ConfError(
-                nkey.line, "invalid public user nkey: expected U followed by 55 characters"
-            )
-        _append_unique_user(builder, "nkeys", NkeyUser(as_text(nkey), permissions), nkey)
+    Raises:
+        ConfError: Such a user could log in by name alone.
+    """
+    users = values.get("users", ())
+    assert isinstance(users, tuple)
+    if all(user.password or user.name == values.get("no_auth_user") for user in users):
         return
-    if name is None or password is None:
-        raise ConfError(line, "user and password must be set together")
-    secret = as_text(password)
-    if secret.startswith("$2") and _BCRYPT.fullmatch(secret) is None:
-        raise ConfError(password.line, "a password that begins with $2 must be a valid bcrypt hash")
-    _append_unique_user(builder, "users", User(as_text(name), secret, permissions), name)
+    for listener in file.values():
+        for tls in _find_entries(listener, "tls"):
+            for entry in _find_entries(tls, "verify_and_map"):
+                if read_switch(as_text(entry)) is not False:
+                    problem = "kvcore can't identify users by certificate (verify_and_map)"
+                    raise ConfError(entry.line, f"{problem}: give every user a password")
 
 
-def _append_unique_user(
-    builder: SettingsBuilder, setting: str, user: User | NkeyUser, entry: ConfigEntry
-) -> None:
-    known = builder.values.get(setting, ())
-    assert isinstance(known, tuple)
-    name = as_text(entry)
-    if any(name == (other.name if isinstance(other, User) else other.public) for other in known):
-        raise ConfError(entry.line, f"user {name} is defined twice")
-    builder.values[setting] = (*known, user)
+def _find_entries(entry: ConfigEntry, name: str) -> list[ConfigEntry]:
+    block = entry.value if isinstance(entry.value, dict) else {}
+    return [value for key, value in block.items() if key.lower() == name]
+
+
+def _check_account_jetstream(entry: ConfigEntry) -> None:
+    if isinstance(entry.value, dict):
+        is_unrestricted = all(limit.value == "-1" for limit in entry.value.values())
+    else:
+        word = as_text(entry).lower()
+        is_unrestricted = word in ("enabled", "enable") or bool(read_switch(word))
+    if not is_unrestricted:
+        advice = "set limits in the top-level jetstream block"
+        raise ConfError(entry.line, f"an account's jetstream must be enabled; {advice}")
+
+
+def _add_users(builder: SettingsBuilder, blocks: list[tuple[dict[str, ConfigEntry], Line]]) -> None:
+    """Add the users of `authorization` or account blocks to the `users` and `nkeys` settings."""
+    known_users, known_nkeys = builder.values.get("users", ()), builder.values.get("nkeys", ())
+    assert isinstance(known_users, tuple)
+    assert isinstance(known_nkeys, tuple)
+    users = {user.name: user for user in known_users}
+    nkeys = {user.public: user for user in known_nkeys}
+
+    for block, line in blocks:
+        default = _read_permissions(block.get("default_permissions"))
+        items = [ConfigEntry(block, line)] if "user" in block else []
+        for item in items + (as_list(block["users"]) if "users" in block else []):
+            user = _read_user(item, default)
+            known, name = (users, user.name) if isinstance(user, User) else (nkeys, user.public)
+            if known.setdefault(name, user) is not user:
+                raise ConfError(item.line, f"user {name} is defined twice")
+    builder.values.update(users=tuple(users.values()), nkeys=tuple(nkeys.values()))
+
+
+def _read_user(entry: ConfigEntry, default: Permissions | None) -> User | NkeyUser:
+    block = as_block(entry)
+    permissions = _read_permissions(block.get("permissions")) or default
+    name, nkey = (as_text(block[key]) if key in block else "" for key in ("user", "nkey"))
+    password = _read_secret(block["password"]) if "password" in block else ""
+    if not nkey:
+        if not name:  # it would match every client that sends no credentials
+            raise ConfError(entry.line, "a user needs a name or an nkey")
+        return User(name, password, permissions)
+
+    if name or password:
+        raise ConfError(entry.line, "a user with an nkey can't also have a name or password")
+    if public_key(nkey) is None:
+        problem = "invalid public user nkey: expected U followed by 55 characters"
+        raise ConfError(block["nkey"].line, problem)
+    return NkeyUser(nkey, permissions)
+
+
+def _read_secret(entry: ConfigEntry) -> str:
+    secret = as_text(entry)
+    if problem := find_hash_problem(secret):
+        raise ConfError(entry.line, problem)
+    return secret
+
+
+def find_hash_problem(secret: str) -> str:
+    """Return why a password or token that resembles a bcrypt hash is unusable, or ""."""
+    if not secret.startswith(("$2a$", "$2b$", "$2x$", "$2y$")):
+        return ""
+    match = _BCRYPT.fullmatch(secret)
+    if match is not None and int(match[1]) <= MAX_BCRYPT_COST:
+        return ""
+    expected = f"a whole 2a, 2b or 2y bcrypt hash with a cost of at most {MAX_BCRYPT_COST}"
+    return f"expected {expected}: create one with `nats server passwd`"
 
 
 # Permissions.
@@ -232,6 +289,11 @@ def _read_responses(entry: ConfigEntry) -> Responses | None:
 # TLS.
 
 
+def choose_auth_timeout(tls: TlsSettings | None) -> Nanos:
+    """Return nats-server's default time to authenticate, which includes the TLS handshake."""
+    return limits.AUTH_TIMEOUT_NS if tls is None else tls.timeout + limits.SECOND_NS
+
+
 def _read_client_tls(builder: SettingsBuilder, entry: ConfigEntry) -> None:
     builder.values["tls"] = read_tls(entry)
 
@@ -239,12 +301,13 @@ def _read_client_tls(builder: SettingsBuilder, entry: ConfigEntry) -> None:
 def read_tls(entry: ConfigEntry) -> TlsSettings:
     """Return the settings in a `tls` block."""
     values = {key: _TLS_READERS[key](value) for key, value in as_block(entry).items()}
+    if not values.get("timeout"):  # 0 means the default
+        values.pop("timeout", None)
     return TlsSettings(**values)  # type: ignore[arg-type]
 
 
 def _read_handshake_first(entry: ConfigEntry) -> bool:
-    word = as_text(entry).lower()
-    if word not in ("true", "false", "on", "off", "yes", "no"):
+    if read_switch(as_text(entry)) is None:
         raise ConfError(entry.line, "handshake_first must be true or false; kvcore has no fallback")
     return as_switch(entry)
 

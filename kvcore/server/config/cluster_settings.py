@@ -22,15 +22,16 @@ import stat
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Literal, TypeAlias, get_args
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 from msgspec.structs import replace
 
 from kvcore import limits
 from kvcore.limits import Nanos
+from kvcore.nats.integers import parse_integer
 from kvcore.node.config import NATS_TIMERS, ClusterConfig, RaftTimers
 from kvcore.portable import IS_WINDOWS
-from kvcore.server.config.auth_settings import TlsSettings, read_tls
+from kvcore.server.config.auth_settings import TlsSettings, choose_auth_timeout, read_tls
 from kvcore.server.config.conf import (
     ConfError,
     ConfigEntry,
@@ -38,10 +39,12 @@ from kvcore.server.config.conf import (
     SettingsBuilder,
     as_block,
     as_list,
-    as_number,
     as_text,
     duration_reader,
+    number_reader,
+    text_reader,
 )
+from kvcore.server.config.input_limits import MAX_NAME_BYTES, MAX_ROUTES
 from kvcore.server.secrets import is_hash
 from kvcore.structs import FrozenStruct, repr_without
 
@@ -76,7 +79,7 @@ class ClusterSettings(FrozenStruct):
     name: str = ""
     host: str = "127.0.0.1"
     port: int = limits.CLUSTER_PORT
-    advertise: str = ""  # host:port announced to peers; "" for the listen address
+    advertise: str = ""  # host or host:port announced to peers; "" for the listen address
     routes: tuple[RouteAddress, ...] = ()
     size: int = 0  # 0: every route, and at least two servers
     timers: TimersName = "kvcore"
@@ -89,6 +92,11 @@ class ClusterSettings(FrozenStruct):
 
     def __repr__(self) -> str:
         return repr_without(self, "password", "secret")
+
+    @property
+    def is_enabled(self) -> bool:
+        """Whether there is a port or a peer. As in nats-server, a name alone opens no port."""
+        return bool(self.port or self.routes or self.size)
 
     @property
     def has_secret(self) -> bool:
@@ -109,8 +117,11 @@ class ClusterSettings(FrozenStruct):
         return ClusterConfig(self.name, self.size, timers=_TIMERS[self.timers], routes=routes)
 
 
+_UNSET = ClusterSettings(port=0, timeout=0)  # `validate` replaces the zeros with defaults
+
+
 def _encode_credentials(user: str, password: str) -> bytes:
-    return f"user\n{user}\n{password}".encode()
+    return f"user\n{user}\n{password}".encode(errors="surrogateescape")
 
 
 # The command line.
@@ -128,48 +139,84 @@ def apply_flags(flag_values: dict[str, str | int | bool], values: dict[str, obje
     assert from_file is None or isinstance(from_file, ClusterSettings)
     if not cluster_flags:
         return
-    if from_file is None and "cluster_listen" not in cluster_flags:
+    if cluster_flags.get("cluster_listen") == "":
+        values["cluster"] = None
+        return
+    needs_address = any(cluster_flags[name] for name in names if name != "cluster_name")
+    if needs_address and from_file is None and "cluster_listen" not in cluster_flags:
         raise ClusterError("cluster flags need a peer address: add --cluster nats://HOST:PORT")
-    settings = from_file or ClusterSettings()
+    settings = from_file or _UNSET
     overrides: dict[str, object] = {}
     for name, value in cluster_flags.items():
         match name:
             case "cluster_listen":
                 overrides |= _parse_listen_address(str(value), "--cluster")
             case "routes":
-                words = str(value).split(",")
-                overrides["routes"] = tuple(read_route(word.strip(), "--routes") for word in words)
+                words = filter(str.strip, str(value).split(","))
+                overrides["routes"] = tuple(read_route(word, "--routes") for word in words)
             case _:
                 overrides[name.removeprefix("cluster_")] = value
     values["cluster"] = replace(settings, **overrides)
 
 
-def read_route(text: str, option: str) -> RouteAddress:
-    """Parse an address such as `nats://user:password@host:port`; `option` labels errors.
+def read_route(text: str, option: str, *, host: str = "", port: int | None = None) -> RouteAddress:
+    """Parse an address such as `nats://user:password@host:port`, and decode its credentials.
+
+    `option` labels errors. `host` and `port` are defaults for an address that omits them.
 
     Raises:
         ClusterError: The address is malformed.
     """
     # Never quote the text: in a malformed URL, any part may belong to the password.
     advice = f"{option}: expected an address such as nats://127.0.0.1:6222"
+    if "@" in text:
+        advice += ", with any punctuation in its user and password percent-encoded"
+    text = text.strip().removesuffix("/")
+    url = text if "://" in text else f"nats://{text}"  # as in nats-server, any scheme will do
+    wants_free_port = url.endswith(":-1")
     try:
-        parts = urlsplit(text if "://" in text else f"nats://{text}")
-        port = parts.port
+        parts = urlsplit(url.removesuffix(":-1"))
+        if parts.port is not None:
+            port = parts.port
     except ValueError:
-        if text.endswith(":-1"):  # any free port
-            return replace(read_route(text.removesuffix(":-1") + ":0", option), port=-1)
         raise ClusterError(advice) from None
-    if parts.scheme not in ("nats", "nats-route", "tls") or not parts.hostname or parts.path:
+
+    host, port = parts.hostname or host, -1 if wants_free_port else port
+    if not host or not is_valid_host(host) or parts.path or parts.query or parts.fragment:
         raise ClusterError(advice)
     if port is None:
         raise ClusterError(f"{advice}: the port is missing")
     if bool(parts.username) != bool(parts.password):
         raise ClusterError(f"{option}: user and password must be set together")
-    return RouteAddress(parts.hostname, port, parts.username or "", parts.password or "")
+    login = (parts.username or "", parts.password or "")
+    return RouteAddress(host, port, *(unquote(part, errors="surrogateescape") for part in login))
+
+
+def resolve_advertise(text: str, port: int, option: str = "advertise") -> str:
+    """Return the `host:port` to advertise, with the listener's `port` unless `text` has its own.
+
+    Raises:
+        ClusterError: The address is malformed.
+    """
+    address = read_route(text, option, port=0)
+    return RouteAddress(address.host, address.port if address.port > 0 else port).address
+
+
+def is_valid_name(name: str) -> bool:
+    """Return whether a server, cluster or host name can be one word of the route handshake."""
+    return name.isprintable() and " " not in name and len(name.encode()) <= MAX_NAME_BYTES
+
+
+def is_valid_host(host: str) -> bool:
+    """Return whether the resolver accepts a host, which it first encodes with IDNA."""
+    try:
+        return is_valid_name(host) and len(host.encode("idna")) <= MAX_NAME_BYTES
+    except UnicodeError:
+        return False
 
 
 def _parse_listen_address(text: str, option: str) -> dict[str, object]:
-    address = read_route(text, option)
+    address = read_route(text, option, host=_UNSET.host)
     values: dict[str, object] = {"host": address.host, "port": address.port}
     if address.user:
         values |= {"user": address.user, "password": address.password}
@@ -185,21 +232,14 @@ def validate(settings: ClusterSettings, server_name: str, *, jetstream: bool) ->
     Raises:
         ClusterError: A setting is missing or invalid, or the secret file is unusable.
     """
-    if jetstream and not server_name:
-        raise ClusterError("a JetStream cluster requires a server name: -n or --server_name")
-    if jetstream and not settings.name:
-        raise ClusterError("a JetStream cluster requires a name: --cluster_name")
-    if any(char.isspace() for char in settings.name):
-        raise ClusterError("the cluster name must not contain whitespace")
+    if jetstream:
+        _check_jetstream_settings(settings, server_name)
     if not -1 <= settings.port <= 65535:
         raise ClusterError(f"the cluster's port {settings.port} is not between -1 and 65535")
-    if jetstream and not settings.routes and not settings.size:
-        advice = "--routes, or --cluster_size 1 for the first server of a new cluster"
-        raise ClusterError(f"a JetStream cluster requires configured routes: {advice}")
-    if settings.size < 0:
-        raise ClusterError(
-            "--cluster_size must be 1 or more (the number of servers to bootstrap with)"
-        )
+    if len(settings.routes) > MAX_ROUTES:
+        raise ClusterError(f"there are more than {MAX_ROUTES:,} routes: list only a few seeds")
+    if not 0 <= settings.size <= MAX_ROUTES:
+        raise ClusterError(f"--cluster_size must be 1 or more, and at most {MAX_ROUTES:,}")
     if settings.timers not in get_args(TimersName):
         raise ClusterError(f"--timers must be kvcore or nats, not {settings.timers!r}")
 
@@ -213,9 +253,29 @@ def validate(settings: ClusterSettings, server_name: str, *, jetstream: bool) ->
         raise ClusterError("a cluster's TLS needs cert_file, key_file and ca_file")
 
     if settings.advertise:
-        read_route(settings.advertise, "--cluster_advertise")
-    secret = _read_secret(settings.secret_file) if settings.secret_file else b""
-    return replace(settings, name=settings.name or "kvcore", secret=secret)
+        resolve_advertise(settings.advertise, settings.port, "--cluster_advertise")
+    return replace(
+        settings,
+        name=settings.name or "kvcore",
+        port=settings.port or limits.CLUSTER_PORT,
+        secret=_read_secret(settings.secret_file) if settings.secret_file else b"",
+        timeout=settings.timeout or choose_auth_timeout(tls),
+    )
+
+
+def _check_jetstream_settings(settings: ClusterSettings, server_name: str) -> None:
+    if not server_name:
+        missing = "a server name: -n or --server_name"
+    elif not settings.name:
+        missing = "a name: --cluster_name"
+    elif not settings.routes and not settings.size:
+        missing = (
+            "configured routes: --routes, or --cluster_size 1 for a new cluster's first server"
+        )
+    else:
+        return
+    advice = "or run without JetStream: --no-jetstream"
+    raise ClusterError(f"a JetStream cluster requires {missing}; {advice}")
 
 
 def _read_secret(path: str) -> bytes:
@@ -253,7 +313,7 @@ def read_cluster(builder: SettingsBuilder, entry: ConfigEntry) -> None:
     """Read the `cluster` block into `builder`."""
     inner = SettingsBuilder({})
     inner.read_block(as_block(entry), _CLUSTER_READERS)
-    builder.values["cluster"] = ClusterSettings(**inner.values)  # type: ignore[arg-type]
+    builder.values["cluster"] = replace(_UNSET, **inner.values)
 
 
 def _add_error_location(reader: OptionReader) -> OptionReader:
@@ -270,10 +330,10 @@ def _add_error_location(reader: OptionReader) -> OptionReader:
 
 def _read_listen(builder: SettingsBuilder, entry: ConfigEntry) -> None:
     text = as_text(entry).removeprefix(":")
-    if text.removeprefix("-").isdecimal():
-        builder.values["port"] = int(text)
+    if (port := parse_integer(text)) is not None:
+        builder.values["port"] = port
     else:
-        builder.values.update(_parse_listen_address(text, "listen"))
+        builder.values.update(_parse_listen_address(as_text(entry), "listen"))
 
 
 def _read_routes(builder: SettingsBuilder, entry: ConfigEntry) -> None:
@@ -283,8 +343,8 @@ def _read_routes(builder: SettingsBuilder, entry: ConfigEntry) -> None:
 
 def _read_authorization(builder: SettingsBuilder, entry: ConfigEntry) -> None:
     readers = {
-        "user": _text_reader("user"),
-        "password": _text_reader("password"),
+        "user": text_reader("user"),
+        "password": text_reader("password"),
         "timeout": duration_reader("timeout"),
     }
     builder.read_block(as_block(entry), readers)
@@ -296,24 +356,16 @@ def _read_tls(builder: SettingsBuilder, entry: ConfigEntry) -> None:
     builder.values["tls"] = replace(read_tls(entry), verify=True)
 
 
-def _text_reader(setting: str) -> OptionReader:
-    return lambda builder, entry: builder.values.update({setting: as_text(entry)})
-
-
-def _number_reader(setting: str) -> OptionReader:
-    return lambda builder, entry: builder.values.update({setting: as_number(entry)})
-
-
 _CLUSTER_READERS: dict[str, OptionReader] = {
-    "name": _text_reader("name"),
-    "host": _text_reader("host"),
-    "port": _number_reader("port"),
+    "name": text_reader("name"),
+    "host": text_reader("host"),
+    "port": number_reader("port"),
     "listen": _add_error_location(_read_listen),
-    "advertise": _text_reader("advertise"),
+    "advertise": text_reader("advertise"),
     "routes": _add_error_location(_read_routes),
     "authorization": _read_authorization,
-    "secret_file": _text_reader("secret_file"),
-    "size": _number_reader("size"),
-    "timers": _text_reader("timers"),
+    "secret_file": text_reader("secret_file"),
+    "size": number_reader("size"),
+    "timers": text_reader("timers"),
     "tls": _read_tls,
 }

@@ -4,14 +4,16 @@ Test suites written for nats-server start kvcore with its flags, so every form t
 package accepts must work: `-p 4222`, `--port=4222`, `-js`, `-js=false`. A boolean flag never
 consumes the next argument. Positional arguments are rejected.
 
-Each row of `FLAGS` gives a flag's names, setting, type and `--help` text. Unsupported nats-server
-flags are listed too, so that they are reported as unsupported and not as typos.
+Each row of `FLAGS` gives a flag's names, setting, type and `--help` text. Unsupported and ignored
+nats-server flags are listed too, so that they are not reported as typos.
 """
 
 from collections.abc import Sequence
 from typing import Literal, TypeAlias
 
 from kvcore.jetstream.go_format import parse_duration
+from kvcore.nats.integers import parse_integer
+from kvcore.server.config.input_limits import MAX_VALUE_CHARS
 from kvcore.structs import FrozenStruct
 
 FlagKind: TypeAlias = Literal["text", "number", "switch", "duration", "unsupported"]
@@ -33,6 +35,11 @@ class Flag(FrozenStruct):
 
 def _define_flags(kind: FlagKind, *rows: tuple[str, str, str]) -> tuple[Flag, ...]:
     return tuple(Flag(tuple(names.split()), setting, kind, text) for names, setting, text in rows)
+
+
+def _ignore_flags(kind: FlagKind, *names: str) -> tuple[Flag, ...]:
+    """Define flags whose options are ignored in a file too. `--help` omits them."""
+    return _define_flags(kind, *((name, f"--{name.split()[-1]}", "") for name in names))
 
 
 FLAGS: tuple[Flag, ...] = (
@@ -91,14 +98,17 @@ FLAGS: tuple[Flag, ...] = (
         ("tlsverify", "tls_verify", "require and verify client certificates"),
         ("admin", "admin", "open a local admin port for injecting network partitions"),
         ("D debug", "debug", "enable debug logging"),
-        ("V trace", "trace", "log every trace record"),
-        ("DV", "debug_trace", "-D and -V"),
+        ("V VV trace", "trace", "log every trace record"),
+        ("DV DVV", "debug_trace", "-D and -V"),
         ("T logtime", "log_time", "timestamp log lines (default true)"),
         ("t", "check_only", "validate flags and configuration, then exit"),
         ("v version", "version", "show the version"),
         ("h help", "help", "show this help"),
     ),
-    *_define_flags("unsupported", ("ms https_port", "HTTPS for monitoring", "value")),
+    *_define_flags("unsupported", ("ms https_port", "HTTPS for monitoring", "")),
+    *_ignore_flags("switch", "no_advertise", "logtime_utc", "s syslog"),
+    *_ignore_flags("number", "connect_retries", "log_size_limit", "max_traced_msg_len", "profile"),
+    *_ignore_flags("text", "r remote_syslog"),
 )
 _BY_NAME = {name: flag for flag in FLAGS for name in flag.names}
 _TRUE = ("1", "t", "T", "true", "TRUE", "True")
@@ -117,6 +127,7 @@ def parse(argv: Sequence[str]) -> dict[str, FlagValue]:
     while position < len(arguments):
         argument = arguments[position]
         position += 1
+        _check_length(argument.partition("=")[0], "a flag's name")
         if argument == "--" or not argument.startswith("-") or argument == "-":
             # The word may be part of an unquoted password, so only its position is reported.
             raise FlagError(f"argument {position} is not a flag: `kvcore serve` takes flags only")
@@ -129,6 +140,7 @@ def parse(argv: Sequence[str]) -> dict[str, FlagValue]:
         if flag.kind == "unsupported":
             raise FlagError(f"{flag.setting} is not supported: remove {_format_flag(name)}")
         if flag.kind == "switch":
+            _check_length(value, f"flag {_format_flag(name)}")
             values[flag.setting] = _parse_switch(name, value) if equals else True
             continue
         if not equals:
@@ -138,6 +150,19 @@ def parse(argv: Sequence[str]) -> dict[str, FlagValue]:
             position += 1
         _store_value(values, flag, name, value)
     return values
+
+
+def take_ignored(values: dict[str, FlagValue]) -> list[str]:
+    """Remove the flags that have no effect from `values`, and return a warning for each."""
+    names = [name for name in values if name.startswith("--")]
+    for name in names:
+        del values[name]
+    return [f"{name} is ignored: kvcore has no such setting" for name in names]
+
+
+def _check_length(text: str, subject: str) -> None:
+    if len(text) > MAX_VALUE_CHARS:
+        raise FlagError(f"{subject} has over {MAX_VALUE_CHARS:,} characters")
 
 
 def _is_flag_with_value(argument: str) -> bool:
@@ -160,11 +185,12 @@ def _parse_switch(name: str, value: str) -> bool:
 
 
 def _store_value(values: dict[str, FlagValue], flag: Flag, name: str, value: str) -> None:
+    for part in value.split(",") if flag.setting == "routes" else [value]:
+        _check_length(part, f"flag {_format_flag(name)}")
     if flag.kind == "number":
-        try:
-            values[flag.setting] = int(value)
-        except ValueError:
-            raise FlagError(f"flag {_format_flag(name)} must be a number, not {value!r}") from None
+        if (number := parse_integer(value.strip())) is None:
+            raise FlagError(f"flag {_format_flag(name)} must be a number, not {value!r}")
+        values[flag.setting] = number
     elif flag.kind == "duration":
         duration = parse_duration(value)
         if duration is None or duration < 0:
@@ -180,7 +206,7 @@ def usage() -> str:
     """Return the `--help` text."""
     lines = ["usage: kvcore serve [flags]", "", "Serves NATS clients and Key-Value buckets.", ""]
     for flag in FLAGS:
-        if flag.kind == "unsupported":
+        if not flag.help:
             continue
         names = ", ".join(map(_format_flag, flag.names))
         metavar = "" if flag.kind == "switch" else f" <{flag.kind}>"

@@ -9,6 +9,7 @@ import base64
 import os
 
 from kvcore.node.config import NodeConfig
+from kvcore.server.config.cluster_settings import resolve_advertise
 from kvcore.server.config.settings import Settings
 from kvcore.server.secrets import CredentialVerifier, check_signature
 
@@ -27,6 +28,7 @@ def build_node_config(
     values.update(
         server_name=settings.server_name or server_id,
         port=port,
+        advertise=settings.advertise and resolve_advertise(settings.advertise, port),
         http_port=http_port,
         http_host=settings.http_host if http_port else "",
         cluster=settings.cluster.to_config() if settings.cluster is not None else None,

@@ -7,9 +7,11 @@ more access than it would have on nats-server.
 docs/configuration.md shows the table; `python -m scripts.options_table` updates it.
 """
 
+import json
+from functools import cache
 from typing import Literal
 
-from kvcore.server.config.conf import ConfError, ConfigEntry, read_switch
+from kvcore.server.config.conf import ConfError, ConfigEntry, parse_size, read_switch
 from kvcore.structs import FrozenStruct
 
 
@@ -17,7 +19,9 @@ class Option(FrozenStruct):
     """A configuration option and how kvcore treats it."""
 
     names: list[str]  # the canonical name, then its aliases
-    status: Literal["honored", "ignored", "rejected", "rejected unless off"]
+    status: Literal[
+        "honored", "ignored", "rejected", "rejected unless off", "rejected unless empty"
+    ]
     note: str = ""
     section: str = ""  # the key in SECTIONS that describes this option's block
 
@@ -36,6 +40,10 @@ def _reject(note: str, *options: str) -> list[Option]:
 
 def _reject_unless_off(note: str, *options: str) -> list[Option]:
     return [Option(names.split(), "rejected unless off", note) for names in options]
+
+
+def _reject_unless_empty(note: str, *options: str) -> list[Option]:
+    return [Option(names.split(), "rejected unless empty", note) for names in options]
 
 
 _EXTENSION = "kvcore only"
@@ -58,7 +66,9 @@ SECTIONS: dict[str, list[Option]] = {
         _honor("http_port monitor_port"),
         _honor("max_payload"),
         _honor("max_control_line"),
-        _honor("max_connections max_conn", "lowered to fit the open file limit"),
+        _honor(
+            "max_connections max_conn", "lowered to fit the open file limit; 0 or less refuses all"
+        ),
         _honor("ping_interval"),
         _honor("ping_max"),
         _honor("lame_duck_duration"),
@@ -124,8 +134,8 @@ SECTIONS: dict[str, list[Option]] = {
             "resolver_pinned_accounts",
             "default_sentinel",
         ),
-        *_reject("kvcore can't join a supercluster", "gateway"),
-        *_reject(_NO_MAPPING, "mappings maps"),
+        *_reject_unless_empty("kvcore can't join a supercluster", "gateway"),
+        *_reject_unless_empty(_NO_MAPPING, "mappings maps"),
         *_reject(_UNENFORCED, "proxies"),
         *_reject_unless_off("put a TLS proxy in front of http_port", "https", "https_port"),
         *_reject_unless_off(
@@ -164,7 +174,7 @@ SECTIONS: dict[str, list[Option]] = {
             "cipher",
             "tpm",
         ),
-        *_reject(_UNENFORCED, "limits", "unique_tag"),
+        *_reject_unless_empty(_UNENFORCED, "limits", "unique_tag"),
     ],
     "cluster": [
         _honor("name"),
@@ -190,7 +200,7 @@ SECTIONS: dict[str, list[Option]] = {
             "two servers share one uncompressed connection", "pool_size", "accounts", "compression"
         ),
         *_ignore(_FIXED_BUFFER, "write_deadline", "write_timeout"),
-        *_reject(_UNENFORCED, "permissions"),
+        *_reject_unless_empty(_UNENFORCED, "permissions"),
     ],
     "cluster authorization": [
         _honor("user username"),
@@ -217,18 +227,19 @@ SECTIONS: dict[str, list[Option]] = {
     "account": [
         _honor("users", section="user"),
         _honor("default_permissions", section="permissions"),
-        _honor("jetstream", "only `enabled`, which is the default; limits are rejected"),
+        _honor("jetstream", "only `enabled`, which is the default, or limits of -1"),
         *_ignore("kvcore has no message tracing", "msg_trace trace_dest"),
-        *_reject("all users share one account", "imports", "exports", "nkey"),
-        *_reject(_NO_MAPPING, "mappings maps"),
-        *_reject(_UNENFORCED, "limits"),
+        *_reject("all users share one account", "nkey"),
+        *_reject_unless_empty("all users share one account", "imports", "exports"),
+        *_reject_unless_empty(_NO_MAPPING, "mappings maps"),
+        *_reject_unless_empty(_UNENFORCED, "limits"),
     ],
     "user": [
         _honor("user username"),
         _honor("password pass", "plain text or a bcrypt hash"),
         _honor("nkey"),
         _honor("permissions permission authorization", section="permissions"),
-        *_reject(_UNENFORCED, "allowed_connection_types connection_types clients"),
+        *_reject_unless_empty(_UNENFORCED, "allowed_connection_types connection_types clients"),
         *_reject_unless_off(_UNENFORCED, "proxy_required"),
     ],
     "permissions": [
@@ -250,7 +261,8 @@ SECTIONS: dict[str, list[Option]] = {
         _honor("min_version"),
         _honor("handshake_first first immediate", "only true or false"),
         *_ignore("insecure cipher suites stay disabled", "allow_insecure_cipher_suites"),
-        *_reject(_UNENFORCED, "cipher_suites", "curve_preferences", "pinned_certs"),
+        *_reject(_UNENFORCED, "cipher_suites", "curve_preferences"),
+        *_reject_unless_empty(_UNENFORCED, "pinned_certs"),
         *_reject(
             "use cert_file, key_file and ca_file",
             "certs certificates",
@@ -286,7 +298,7 @@ def normalize(
     Raises:
         ConfError: An option is rejected, unknown, or set differently under two of its names.
     """
-    options = {name: option for option in SECTIONS[section] for name in option.names}
+    options = _index_options(section)
     honored: dict[str, ConfigEntry] = {}
     for key, entry in block.items():
         option, path = options.get(key.lower()), prefix + key
@@ -299,9 +311,15 @@ def normalize(
                 raise ConfError(entry.line, f"{path} is already set at {honored[name].line}")
         elif option.status == "ignored":
             warnings.append(f"{entry.line}: {path} is ignored: {option.note}")
-        elif option.status == "rejected" or not _is_off(entry):
-            raise ConfError(entry.line, f"{path} is not supported: {option.note}")
+        elif not _is_inactive(option, entry):
+            advice = "remove it to run without it"
+            raise ConfError(entry.line, f"{path} is not supported: {option.note}; {advice}")
     return honored
+
+
+@cache
+def _index_options(section: str) -> dict[str, Option]:
+    return {name: option for option in SECTIONS[section] for name in option.names}
 
 
 def _descend(entry: ConfigEntry, warnings: list[str], section: str, path: str) -> ConfigEntry:
@@ -320,9 +338,15 @@ def _descend(entry: ConfigEntry, warnings: list[str], section: str, path: str) -
     return ConfigEntry(normalize(value, warnings, section, f"{path}."), entry.line)
 
 
-def _is_off(entry: ConfigEntry) -> bool:
+def _is_inactive(option: Option, entry: ConfigEntry) -> bool:
+    """Return whether an unsupported option has a value with which nats-server does nothing."""
     value = entry.value
-    return isinstance(value, str) and (value == "0" or read_switch(value) is False)
+    if option.status == "rejected unless empty":
+        return not value
+    if option.status == "rejected" or not isinstance(value, str):
+        return False
+    is_unlimited = value == "-1" and "max_subs" in option.names
+    return is_unlimited or parse_size(value) == 0 or read_switch(value) is False
 
 
 def _describe_unknown(key: str, entry: ConfigEntry, known: list[str]) -> str:
@@ -332,4 +356,4 @@ def _describe_unknown(key: str, entry: ConfigEntry, known: list[str]) -> str:
         return "unexpected text after a value: quote values that contain spaces or punctuation"
     matches = get_close_matches(key.lower(), known, n=1)
     advice = f'did you mean "{matches[0]}"?' if matches else "kvcore has no such setting"
-    return f'unknown field "{key}": {advice}'
+    return f"unknown field {json.dumps(key)}: {advice}"  # the escapes show invisible characters

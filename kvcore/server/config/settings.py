@@ -17,11 +17,19 @@ from msgspec.structs import replace
 
 from kvcore import limits
 from kvcore.limits import Nanos
+from kvcore.nats.integers import parse_integer
 from kvcore.node.config import NkeyUser, User
 from kvcore.node.effect_runner import SyncPolicy
 from kvcore.raft.custom import MakeConsensus
 from kvcore.server.config import cluster_settings, conf, flags, options
-from kvcore.server.config.auth_settings import AUTH_READERS, TlsSettings, check_accounts
+from kvcore.server.config.auth_settings import (
+    AUTH_READERS,
+    TlsSettings,
+    check_accounts,
+    check_certificate_users,
+    choose_auth_timeout,
+    find_hash_problem,
+)
 from kvcore.server.config.cluster_settings import ClusterError, ClusterSettings
 from kvcore.server.config.conf import (
     ConfError,
@@ -30,6 +38,7 @@ from kvcore.server.config.conf import (
     SettingsBuilder,
     as_duration,
     as_list,
+    as_storage_size,
     as_switch,
     as_text,
     duration_reader,
@@ -37,10 +46,23 @@ from kvcore.server.config.conf import (
     switch_reader,
     text_reader,
 )
+from kvcore.server.config.input_limits import MAX_NAME_BYTES, MAX_TAGS
 from kvcore.server.config.load_class import LoadError, load_class
 from kvcore.structs import FrozenStruct, repr_without
 
 DEFAULT_STORE = "./kvcore-data"
+
+# As in nats-server, 0 selects the default of these settings.
+_DEFAULT_IF_ZERO = (
+    "port",
+    "max_payload",
+    "max_control_line",
+    "ping_interval",
+    "ping_max",
+    "auth_timeout",
+    "lame_duck_grace",
+    "lame_duck_duration",
+)
 
 
 class SettingsError(Exception):
@@ -114,19 +136,47 @@ def read(
         _apply_file(path, values, warnings, environment)
     if name == "nats-server":
         values.setdefault("jetstream", False)
-    _apply_flags(flag_values, values)
-
-    settings = replace(Settings(), **values, warnings=tuple(warnings))
-    settings = replace(settings, http_host=settings.http_host or settings.host)
-    _validate(settings)
-    if settings.cluster is None:
-        return settings
-
-    name, jetstream = settings.server_name, settings.jetstream
+    warnings += flags.take_ignored(flag_values)
     try:
-        cluster = cluster_settings.validate(settings.cluster, name, jetstream=jetstream)
+        _apply_flags(flag_values, values)
+        settings = _build_settings(values, warnings)
+        _validate(settings)
+        return _validate_cluster(settings)
     except ClusterError as error:
         raise SettingsError(str(error)) from error
+
+
+def _build_settings(values: dict[str, object], warnings: list[str]) -> Settings:
+    """Apply the defaults, and warn about settings that probably don't do what was intended."""
+    needs_sole_login = values.pop("needs_sole_login", False)
+    values = {key: value for key, value in values.items() if value or key not in _DEFAULT_IF_ZERO}
+    settings = replace(Settings(), **values)
+    if "auth_timeout" not in values:
+        settings = replace(settings, auth_timeout=choose_auth_timeout(settings.tls))
+
+    # Beside another login, nats-server rejects the file or this user.
+    if needs_sole_login and (settings.token or len(settings.users) + len(settings.nkeys) > 1):
+        raise SettingsError("user and password must be set together if there are other logins")
+    warnings += [
+        f"user {user.name} has no password: the name alone logs a client in"
+        for user in settings.users
+        if not user.password and user.name != settings.no_auth_user
+    ]
+    if settings.max_connections <= 0:
+        warnings.append("max_connections is not positive, so every client is refused")
+        settings = replace(settings, max_connections=-1)
+    if settings.cluster is not None and not settings.cluster.is_enabled:
+        warnings.append("the cluster has no port and no routes, so this server runs alone")
+        settings = replace(settings, cluster=None)
+    http_host = settings.http_host or settings.host
+    return replace(settings, http_host=http_host, warnings=tuple(warnings))
+
+
+def _validate_cluster(settings: Settings) -> Settings:
+    if settings.cluster is None:
+        return settings
+    name, jetstream = settings.server_name, settings.jetstream
+    cluster = cluster_settings.validate(settings.cluster, name, jetstream=jetstream)
     has_logins = settings.users or settings.nkeys or settings.token
     if has_logins and not settings.allows_anonymous and not cluster.has_secret:
         raise SettingsError(
@@ -144,18 +194,9 @@ def _apply_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, obje
     if "sync_interval" in flag_values and flag_values.get("sync", values.get("sync")) != "interval":
         raise SettingsError("--sync-interval requires --sync interval")
 
-    if "user" in flag_values or "token" in flag_values:
-        values.pop("allows_anonymous", None)  # credentials in flags apply to all clients
-    if ("user" in flag_values) != ("password" in flag_values):
-        raise SettingsError("--user and --pass must be set together")
-    if "user" in flag_values:
-        values["users"] = (User(str(flag_values.pop("user")), str(flag_values.pop("password"))),)
-
+    _apply_login_flags(flag_values, values)
     _apply_tls_flags(flag_values, values)
-    try:
-        cluster_settings.apply_flags(flag_values, values)
-    except ClusterError as error:
-        raise SettingsError(str(error)) from error
+    cluster_settings.apply_flags(flag_values, values)
     if "consensus" in flag_values:
         try:
             values["consensus"] = load_class(str(flag_values.pop("consensus")))
@@ -167,6 +208,22 @@ def _apply_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, obje
     if flag_values.pop("debug_trace", False):
         flag_values["debug"] = flag_values["trace"] = True
     values.update(flag_values)
+
+
+def _apply_login_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, object]) -> None:
+    has_password = "password" in flag_values
+    user, password = str(flag_values.pop("user", "")), str(flag_values.pop("password", ""))
+    token = str(flag_values.get("token", ""))
+    if problem := find_hash_problem(password) or find_hash_problem(token):
+        raise SettingsError(f"--pass or --auth: {problem}")
+    if (user and not has_password) or (password and not user):
+        raise SettingsError('--user and --pass must be set together; --pass "" sets no password')
+
+    if user or "token" in flag_values:
+        values.pop("allows_anonymous", None)  # credentials in flags apply to all clients
+    if user:  # an empty one, from an unset shell variable, must not replace the file's users
+        values["users"] = (User(user, password),)
+        values.pop("needs_sole_login", None)
 
 
 def _apply_tls_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, object]) -> None:
@@ -197,14 +254,27 @@ def _validate(settings: Settings) -> None:
         raise SettingsError(f"no_auth_user {settings.no_auth_user} is not a configured user")
     if (tls := settings.tls) is not None and not (tls.cert_file and tls.key_file):
         raise SettingsError("TLS needs a certificate and its key: --tlscert and --tlskey")
-    if any(char.isspace() for char in settings.server_name):
-        raise SettingsError("the server name must not contain whitespace")
+    _validate_names(settings)
+
+
+def _validate_names(settings: Settings) -> None:
+    cluster = settings.cluster or ClusterSettings()
+    for kind, name in (("server", settings.server_name), ("cluster", cluster.name)):
+        if not cluster_settings.is_valid_name(name):
+            rule = f"must not contain whitespace or control characters, or exceed {MAX_NAME_BYTES}"
+            raise SettingsError(f"the {kind} name {rule} bytes")
+    if not all(
+        map(cluster_settings.is_valid_host, (settings.host, settings.http_host, cluster.host))
+    ):
+        raise SettingsError("a listen address has an invalid host: use a name or an IP address")
+    if settings.advertise:
+        cluster_settings.resolve_advertise(settings.advertise, settings.port, "--client_advertise")
 
 
 def _validate_sizes(settings: Settings) -> None:
-    for size in ("max_payload", "max_control_line", "max_connections", "ping_interval"):
-        if getattr(settings, size) <= 0:
-            raise SettingsError(f"{size} must be greater than 0")
+    for size in ("max_payload", "max_control_line"):
+        if getattr(settings, size) < 0:
+            raise SettingsError(f"{size} can't be negative: set a size, or 0 for the default")
     if settings.max_control_line > limits.MAX_SUBJECT_BYTES:  # a subject may fill the whole line
         raise SettingsError(f"max_control_line must be at most {limits.MAX_SUBJECT_BYTES} bytes")
     if settings.max_payload > limits.MAX_PENDING_OUTPUT_BYTES:
@@ -221,10 +291,10 @@ def _apply_file(
     path: str, values: dict[str, object], warnings: list[str], environment: Mapping[str, str]
 ) -> None:
     try:
-        SettingsBuilder(values).read_block(
-            options.normalize(conf.parse(Path(path), environment), warnings), _TOP_LEVEL_READERS
-        )
+        file = conf.parse(Path(path), environment)
+        SettingsBuilder(values).read_block(options.normalize(file, warnings), _TOP_LEVEL_READERS)
         check_accounts(values)
+        check_certificate_users(file, values)
     except OSError as error:
         raise SettingsError(f"can't read configuration file {path}: {error.strerror}") from error
     except ConfError as error:
@@ -235,10 +305,10 @@ def _address_reader(key: str, host_setting: str, port_setting: str) -> OptionRea
     """Return an option reader for `HOST:PORT` or a bare port."""
 
     def read_address(builder: SettingsBuilder, entry: ConfigEntry) -> None:
-        host, colon, port = as_text(entry).rpartition(":")
-        if not port.removeprefix("-").isdecimal():
+        host, colon, digits = as_text(entry).rpartition(":")
+        if (port := parse_integer(digits)) is None:
             raise ConfError(entry.line, f"{key} must be HOST:PORT or a port")
-        builder.values[port_setting] = int(port)
+        builder.values[port_setting] = port
         if colon and host:
             builder.values[host_setting] = host.strip("[]")
 
@@ -246,21 +316,32 @@ def _address_reader(key: str, host_setting: str, port_setting: str) -> OptionRea
 
 
 def _read_tags(builder: SettingsBuilder, entry: ConfigEntry) -> None:
-    builder.values["tags"] = tuple(as_text(item) for item in as_list(entry))
+    tags = [as_text(item).strip().lower() for item in as_list(entry)]
+    if len(tags) > MAX_TAGS or not all(
+        tag.isprintable() and len(tag.encode()) <= MAX_NAME_BYTES for tag in tags
+    ):
+        limit = f"{MAX_TAGS} printable tags of at most {MAX_NAME_BYTES} bytes"
+        raise ConfError(entry.line, f"server_tags takes at most {limit}")
+    builder.values["tags"] = tuple(dict.fromkeys(filter(None, tags)))
+
+
+def _quota_reader(setting: str) -> OptionReader:
+    """Return an option reader for a storage size. Any negative size means unlimited."""
+    return lambda builder, entry: builder.values.update({setting: max(as_storage_size(entry), -1)})
 
 
 def _read_jetstream(builder: SettingsBuilder, entry: ConfigEntry) -> None:
     if isinstance(entry.value, dict):
         builder.values["jetstream"] = True
         builder.read_block(entry.value, _JETSTREAM_READERS)
-    elif entry.value in ("enabled", "enable", "disabled", "disable"):
-        builder.values["jetstream"] = str(entry.value).startswith("enable")
+    elif (word := as_text(entry).lower()) in ("enabled", "enable", "disabled", "disable"):
+        builder.values["jetstream"] = word.startswith("enable")
     else:
         builder.values["jetstream"] = as_switch(entry)
 
 
 def _read_sync_interval(builder: SettingsBuilder, entry: ConfigEntry) -> None:
-    if entry.value == "always":
+    if as_text(entry).lower() == "always" or not as_duration(entry):  # 0 means the default
         builder.values["sync"] = "always"
     else:
         builder.values["sync"] = "interval"
@@ -270,8 +351,8 @@ def _read_sync_interval(builder: SettingsBuilder, entry: ConfigEntry) -> None:
 _JETSTREAM_READERS: dict[str, OptionReader] = {
     "enabled": switch_reader("jetstream"),
     "store_dir": text_reader("store_dir"),
-    "max_file_store": number_reader("max_storage"),
-    "max_memory_store": number_reader("max_memory"),
+    "max_file_store": _quota_reader("max_storage"),
+    "max_memory_store": _quota_reader("max_memory"),
     "sync_interval": _read_sync_interval,
 }
 _TOP_LEVEL_READERS: dict[str, OptionReader] = {
