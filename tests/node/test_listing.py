@@ -374,7 +374,7 @@ def test_consumer_list_does_not_block_on_running_searches(monkeypatch):
     server = server_with_keys(2000)
     for number in range(20):
         config = {"name": f"w{number}", "deliver_subject": f"_I.{number}"}
-        config["filter_subject"] = "$KV.b.*.1"
+        config["filter_subject"] = "$KV.b.*.*.1"  # no key can be skipped
         body = json.dumps({"stream_name": "KV_b", "config": config}).encode()
         server.publish(f"$JS.API.CONSUMER.CREATE.KV_b.w{number}", body)
     server.sync()
