@@ -1,17 +1,20 @@
-"""The arguments and the confirmation prompt that the `kv` commands share."""
+"""The arguments, confirmation prompt and error format that the commands share."""
 
 import re
 import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
+from kvcore.cli import limits
 from kvcore.cli.session import CommandError
 from kvcore.jetstream.go_format import DURATION_UNITS, parse_duration
 from kvcore.limits import HOUR_NS, Nanos
+from kvcore.nats.display import redact_credentials
 
 # typer doesn't export this class, and only its older versions take it from click.
 UsageError: Any = typer.BadParameter.__base__
@@ -49,8 +52,28 @@ def read_duration(text: str) -> Nanos:
     """Parse a duration such as `90s`, `1h30m` or `7d` to nanoseconds."""
     duration = parse_duration(text, DURATION_UNITS | {"d": 24 * HOUR_NS})
     if duration is None or duration < 0:
-        raise CommandError(f"invalid duration {text!r}: use a form such as 30s, 1h30m or 7d")
+        rule = "use a form such as 30s, 1h30m or 7d, up to 292 years"
+        raise CommandError(f"invalid duration {text!r}: {rule}")
     return duration
+
+
+def check_path(path: Path | None) -> Path | None:
+    """Reject a loop of symbolic links or an unknown ~user, for which pathlib raises no OSError."""
+    try:
+        if path is not None:
+            path.expanduser().resolve()
+    except RuntimeError as error:
+        raise typer.BadParameter(f"{path}: {error}") from error
+    return path
+
+
+def redact_error(message: str) -> str:
+    """Shorten a message that may quote any argument, and remove the credentials from it."""
+    # Redaction is slow on long words. They are dropped whole: half a URL could reveal a password.
+    message = re.sub(rf"\S{{{limits.MAX_ERROR_WORD_CHARACTERS},}}", "…", message)
+    if len(message) > limits.MAX_ERROR_CHARACTERS:
+        message = message[: limits.MAX_ERROR_CHARACTERS].rpartition(" ")[0] + " …"
+    return redact_credentials(message)
 
 
 def confirm(effect: str, *, force: bool) -> None:
@@ -61,9 +84,14 @@ def confirm(effect: str, *, force: bool) -> None:
         raise CommandError(f"this would {effect}: add --force to confirm")
     with allow_interrupt():
         typer.echo(f"This will {effect}. Continue? [y/N] ", nl=False, err=True)
-        answer = sys.stdin.buffer.readline()
-    if answer.strip().lower() not in (b"y", b"yes"):
+        is_confirmed = read_confirmation()
+    if not is_confirmed:
         raise CommandError("not confirmed: nothing was changed")
+
+
+def read_confirmation() -> bool:
+    """Read a line from standard input, and return whether it says yes."""
+    return sys.stdin.buffer.readline(limits.MAX_ANSWER_BYTES).strip().lower() in (b"y", b"yes")
 
 
 @contextmanager

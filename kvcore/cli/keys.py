@@ -21,19 +21,20 @@ from nats.js.errors import KeyWrongLastSequenceError, NotFoundError
 
 from kvcore.cli.arguments import Bucket, Force, Key, Pattern, allow_interrupt, confirm
 from kvcore.cli.session import CliSession, CommandError
+from kvcore.limits import MAX_SEQUENCE
 from kvcore.nats.display import escape_controls
 
 _TIME_FORMAT = "%Y-%m-%d %H:%M:%S"
-_MAX_REVISION = 2**63 - 1
 
 
-def _read_value(argument: str | None) -> bytes:
+def _read_value(session: CliSession, argument: str | None) -> bytes:
     if argument is None and sys.stdin.isatty():
         raise CommandError("no value: pass it as an argument, or through a pipe")
     if argument or sys.stdin.isatty():
         return os.fsencode(argument or "")
     with allow_interrupt():
-        return sys.stdin.buffer.read()
+        # The extra byte makes the publish fail, so that a longer value is never truncated.
+        return sys.stdin.buffer.read(session.client.max_payload + 1)
 
 
 Value = Annotated[
@@ -45,14 +46,14 @@ Value = Annotated[
 async def put(session: CliSession, bucket: Bucket, key: Key, value: Value = None) -> None:
     """Set a key's value."""
     kv = await session.js.key_value(bucket)
-    await kv.put(key, _read_value(value))
+    await kv.put(key, _read_value(session, value))
     typer.echo(os.fsencode(value or ""))
 
 
 async def create(session: CliSession, bucket: Bucket, key: Key, value: Value = None) -> None:
     """Set a key's value, unless it already has one."""
     kv = await session.js.key_value(bucket)
-    data = _read_value(value)
+    data = _read_value(session, value)
     last = await _fetch(session, bucket, key)
     try:
         await kv.update(key, data, last.seq if last and _get_operation(last) != "PUT" else 0)
@@ -66,7 +67,7 @@ async def update(
     bucket: Bucket,
     key: Key,
     value: Annotated[str, typer.Argument(help="The new value.")],
-    revision: Annotated[int, typer.Argument(min=0, max=_MAX_REVISION, help="As `get` shows it.")],
+    revision: Annotated[int, typer.Argument(min=0, max=MAX_SEQUENCE, help="As `get` shows it.")],
 ) -> None:
     """Set a key's value if it is still at REVISION (compare-and-set)."""
     kv = await session.js.key_value(bucket)
@@ -89,7 +90,9 @@ async def get(
     bucket: Bucket,
     key: Key,
     *,
-    revision: Annotated[int | None, typer.Option(min=1, help="Read an earlier revision.")] = None,
+    revision: Annotated[
+        int | None, typer.Option(min=1, max=MAX_SEQUENCE, help="Read an earlier revision.")
+    ] = None,
     raw: Annotated[bool, typer.Option("--raw", help="Print the exact bytes, no more.")] = False,
 ) -> None:
     """Print a key's value, in base64 unless it is printable ASCII."""

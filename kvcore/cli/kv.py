@@ -16,7 +16,7 @@ import nats.js.errors as js_errors
 import typer
 
 from kvcore.cli import buckets, keys
-from kvcore.cli.arguments import UsageError, read_duration
+from kvcore.cli.arguments import UsageError, read_duration, redact_error
 from kvcore.cli.session import (
     NO_STREAM,
     UNAVAILABLE,
@@ -28,7 +28,7 @@ from kvcore.cli.session import (
     run_interruptibly,
 )
 from kvcore.limits import SECOND_NS
-from kvcore.nats.display import escape_controls, redact_credentials
+from kvcore.nats.display import escape_controls
 
 _USE_OFFICIAL_CLI = "For other commands and options, use the official NATS CLI."
 _COMMANDS: dict[str, Callable[..., Awaitable[None]]] = {
@@ -71,7 +71,7 @@ def run_kv(args: Sequence[str]) -> int:
             message = "too many arguments: put quotes around a value that has spaces"
     except CommandError as error:
         message, code = str(error), 1
-    sys.stderr.write(f"kvcore kv: {escape_controls(redact_credentials(message))}\n")
+    sys.stderr.write(f"kvcore kv: {escape_controls(redact_error(message))}\n")
     return code
 
 

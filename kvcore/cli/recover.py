@@ -14,6 +14,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from kvcore.cli.arguments import read_confirmation
 from kvcore.jetstream.go_format import rfc3339
 from kvcore.nats.display import escape_controls
 from kvcore.node.consensus.identity import read_identity
@@ -231,4 +232,4 @@ def _describe_stream(stream: RecoveredStream) -> str:
 def _confirm(question: str) -> bool:
     sys.stdout.write(f"{question} [y/N] ")
     sys.stdout.flush()
-    return sys.stdin.readline().strip().lower() in {"y", "yes"}
+    return read_confirmation()

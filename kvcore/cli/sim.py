@@ -4,7 +4,8 @@ import sys
 
 from msgspec.structs import replace
 
-from kvcore.sim.faults.nemesis import read_faults
+from kvcore.cli.limits import MAX_SIM_FAULT_CHARACTERS, MAX_SIM_FAULTS, MAX_SIM_SECONDS
+from kvcore.sim.faults.nemesis import APP_FAULTS, Fault, read_faults
 from kvcore.verify.fault_run import (
     OPERATIONAL_CONFIG,
     FaultRunConfig,
@@ -33,7 +34,7 @@ def sim(
     else:
         config = FaultRunConfig()
     try:
-        schedule = None if faults is None else read_faults(faults)
+        schedule = None if faults is None else _read_schedule(faults)
     except ValueError as error:
         sys.stderr.write(f"kvcore sim: {error}\n")
         return 2
@@ -43,3 +44,20 @@ def sim(
     sys.stdout.write("".join(f"{fault}\n" for fault in outcome.faults))
     sys.stdout.write(f"{outcome}\n{outcome.digest()}\n")
     return 1 if outcome.violations else 0
+
+
+def _read_schedule(text: str) -> list[Fault]:
+    parts = text.split(",")
+    if len(parts) > MAX_SIM_FAULTS or max(map(len, parts)) > MAX_SIM_FAULT_CHARACTERS:
+        limit = f"{MAX_SIM_FAULTS} faults of {MAX_SIM_FAULT_CHARACTERS} characters"
+        raise ValueError(f"--faults is too long: the limit is {limit}, separated by commas")
+
+    faults = read_faults(text)
+    for fault in faults:
+        if fault.name in APP_FAULTS:
+            raise ValueError(f"{fault.name} needs an application, and this command runs none")
+        # Some faults wait for each other, so at worst their durations add up.
+        if fault.at + sum(other.duration for other in faults) > MAX_SIM_SECONDS:
+            rule = f"the last start and all durations may add up to {MAX_SIM_SECONDS} seconds"
+            raise ValueError(f"the schedule is too long: {rule}")
+    return faults

@@ -54,14 +54,14 @@ def members(directory):
 
 
 def test_prints_summary_and_requires_confirmation(store, capsys, monkeypatch):
-    monkeypatch.setattr(sys, "stdin", io.StringIO("\n"))
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"\n"), encoding="utf-8"))
     assert recover(store, "b", skip_prompt=False) == 1
     output = capsys.readouterr().out
     assert re.search(r"KV_x  3 messages, last written at 2026-01-01T00:00:\d\d", output)
     assert "a, c will be removed from the cluster" in output
     assert output.endswith("[y/N] nothing was changed\n")
     assert members(store) == ("a", "b", "c")
-    monkeypatch.setattr(sys, "stdin", io.StringIO("y\n"))
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"y\n"), encoding="utf-8"))
     assert recover(store, "b", skip_prompt=False) == 0
     assert members(store) == ("b",)
 
@@ -105,7 +105,7 @@ def test_damaged_store_is_recovered_only_into_a_new_cluster(store, capsys, monke
     before = read_files(store.parent)
     assert recover(store, "", skip_prompt=True) == 1
     assert re.search("only 2 of 3 synced .* --into .*b.recovered", capsys.readouterr().err)
-    monkeypatch.setattr(sys, "stdin", io.StringIO("n\n"))
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"n\n"), encoding="utf-8"))
     assert recover(store, "", into=into, skip_prompt=False) == 1
     assert read_files(store.parent) == before
     assert recover(store, "", into=into, skip_prompt=True) == 0
