@@ -14,9 +14,9 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from kvcore.cli.arguments import read_duration
 from kvcore.cli.session import CommandError, JsonResponse
-from kvcore.limits import SECOND_NS, Nanos
+from kvcore.jetstream.stream.publish_headers import read_ttl
+from kvcore.limits import MAX_DURATION_NS, SECOND_NS, Nanos
 from kvcore.structs import FrozenStruct
 
 MAX_REPORTED_DIFFERENCES = 5
@@ -45,10 +45,8 @@ class CopiedMessage(FrozenStruct):
     @property
     def ttl(self) -> Nanos | None:
         """The per-message TTL in nanoseconds, or None."""
-        word = self.headers.get("Nats-TTL", "never")
-        if word == "never":
-            return None
-        return int(word) * SECOND_NS if word.isdecimal() else read_duration(word)
+        seconds = read_ttl(self.headers.get("Nats-TTL", "").encode()) or 0
+        return min(seconds, MAX_DURATION_NS // SECOND_NS) * SECOND_NS if seconds > 0 else None
 
     def get_remaining_ttl(self, now: Nanos) -> Nanos | None:
         """Return the nanoseconds left of the per-message TTL, or None if there is no TTL."""
@@ -69,6 +67,10 @@ class Source(Protocol):
     @property
     def source_id(self) -> str:
         """The source's identifier, stored in the target's metadata until the copy finishes."""
+
+    @property
+    def largest_value_bytes(self) -> int:
+        """The size of the largest value to copy, or 0 if that isn't known in advance."""
 
     async def open(self, stack: AsyncExitStack) -> None:
         """Connect to the server or verify the file, registering any cleanup on `stack`."""
