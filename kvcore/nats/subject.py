@@ -11,14 +11,20 @@ literal: in `a.*`, the `*` is an ordinary token. No pattern matches a subject wi
 `matches` tokenizes both arguments on every call. For many subjects, use `compile_matcher`, which
 compiles literals and prefixes ending in `>` to string comparisons. The prefix test is exact because
 stored subjects have no empty tokens.
+
+Only patterns have a limit on tokens, so every key that can be put can also be named in a request.
+Stores may hold patterns from before that limit, so a list is never compared pair by pair.
 """
 
 import re
-from collections.abc import Callable, Container, Sequence
-from itertools import chain
+from collections.abc import Callable, Container, Iterator, Sequence
+from itertools import count
 from typing import TypeAlias
 
+from kvcore import limits
+
 _SPACE = re.compile(r"[ \t\n\f\r]")
+_WILDCARD = re.compile(r"\.[*>]\.")
 
 
 def tokens(subject: str) -> list[str]:
@@ -41,8 +47,13 @@ def has_wildcard(subject: str) -> bool:
     """Return whether any token is `*` or `>`."""
     if "*" not in subject and ">" not in subject:
         return False
-    parts = subject.split(".")
-    return "*" in parts or ">" in parts
+    padded = f".{subject}."
+    return ".*." in padded or ".>." in padded
+
+
+def is_too_deep(subject: str) -> bool:
+    """Return whether a subject has wildcards and more tokens than a client may use with them."""
+    return subject.count(".") >= limits.MAX_PATTERN_TOKENS and has_wildcard(subject)
 
 
 def is_valid_literal(subject: str) -> bool:
@@ -56,9 +67,12 @@ def is_valid_literal(subject: str) -> bool:
 def matches(pattern: str, subject: str) -> bool:
     """Return whether a well-formed pattern matches a published subject, treated as a literal."""
     parts = subject.split(".")
+    return _matches_tokens(pattern.split(".", len(parts)), parts)
+
+
+def _matches_tokens(pattern_tokens: list[str], parts: list[str]) -> bool:
     if "" in parts:
         return False
-    pattern_tokens = pattern.split(".")
     for position, expected in enumerate(pattern_tokens):
         if expected == ">":
             return len(parts) > position
@@ -69,7 +83,8 @@ def matches(pattern: str, subject: str) -> bool:
 
 def overlaps(a: str, b: str) -> bool:
     """Return whether some subject matches both patterns."""
-    left, right = a.split("."), b.split(".")
+    most = min(len(a), len(b)) + 1  # the shorter one has no more tokens than this
+    left, right = a.split(".", most), b.split(".", most)
     for left_token, right_token in zip(left, right, strict=False):
         if ">" in (left_token, right_token):
             return True
@@ -80,49 +95,79 @@ def overlaps(a: str, b: str) -> bool:
 
 def first_overlap(patterns: Sequence[str], others: Sequence[str]) -> tuple[str, str] | None:
     """Return the first overlapping pair with one pattern from each list, or None."""
-    if not any_overlap(patterns, others):
-        return None
-    for pattern in patterns:
+    for pattern, mask in zip(patterns, _compare(patterns, others), strict=True):
         if pattern in others and not has_wildcard(pattern):
             return pattern, pattern
-        for other in others:
-            if overlaps(pattern, other):
-                return pattern, other
-    raise AssertionError("any_overlap reported an overlap, but no pair overlaps")
+        if mask:
+            return pattern, next(other for bit, other in enumerate(others) if mask >> bit & 1)
+    return None
 
 
 def any_overlap(patterns: Sequence[str], others: Sequence[str]) -> bool:
-    """Return whether the lists overlap, grouping by token to avoid comparing every pair."""
-    pending = [
-        ([pattern.split(".") for pattern in patterns], [other.split(".") for other in others], 0)
+    """Return whether the lists overlap. Pass the shorter one first."""
+    return any(_compare(others, patterns))
+
+
+def list_overlapping(patterns: Sequence[str]) -> list[str]:
+    """Return the patterns that overlap a later one."""
+    masks = _compare(patterns, patterns)
+    return [pattern for bit, pattern in enumerate(patterns) if masks[bit] >> (bit + 1)]
+
+
+def list_covered(patterns: Sequence[str]) -> list[str]:
+    """Return the patterns that are a subset of another one, or equal to it."""
+    masks = _compare(patterns, patterns, as_subset=True)
+    return [pattern for bit, pattern in enumerate(patterns) if masks[bit] != 1 << bit]
+
+
+def _compare(
+    patterns: Sequence[str], others: Sequence[str], *, as_subset: bool = False
+) -> list[int]:
+    """Return a bit mask for each pattern: the `others` that it overlaps, or is a subset of.
+
+    Each token of a pattern narrows down its candidates with one lookup, however many they are.
+    """
+    equal: dict[str, int] = {}
+    for bit, other in enumerate(others):
+        equal[other] = equal.get(other, 0) | 1 << bit
+    everything = sum(equal.values())
+    wildcards = sum(mask for other, mask in equal.items() if has_wildcard(other))
+
+    found = [equal.get(pattern, 0) for pattern in patterns]
+    undecided = [
+        (index, pattern.split("."), candidates)
+        for index, pattern in enumerate(patterns)
+        if (candidates := (everything if has_wildcard(pattern) else wildcards) & ~found[index])
     ]
-    while pending:
-        left, right, position = pending.pop()
-        left_groups, right_groups = (
-            _group_by_token(left, position),
-            _group_by_token(right, position),
-        )
-        if None in left_groups and None in right_groups:
-            return True
-        left_groups.pop(None, None), right_groups.pop(None, None)
-        if left_groups and right_groups and (">" in left_groups or ">" in right_groups):
-            return True
-        for token, group in left_groups.items():
-            if token == "*":
-                candidates = list(chain.from_iterable(right_groups.values()))
+    columns = _iter_columns(equal)
+    while undecided:
+        position, by_token = next(columns)
+        longer, tails, stars = sum(by_token.values()), by_token.get(">", 0), by_token.get("*", 0)
+        if not as_subset:  # a wildcard in the pattern also overlaps any literal
+            by_token["*"] = by_token[">"] = longer
+
+        previous, undecided = undecided, []
+        for index, parts, candidates in previous:
+            if position == len(parts):
+                found[index] |= candidates & ~longer
+            elif (token := parts[position]) == ">":
+                found[index] |= candidates & by_token.get(">", 0)
             else:
-                candidates = right_groups.get(token, []) + right_groups.get("*", [])
-            if candidates:
-                pending.append((group, candidates, position + 1))
-    return False
+                found[index] |= candidates & tails
+                if remaining := candidates & (by_token.get(token, 0) | stars) & ~tails:
+                    undecided.append((index, parts, remaining))
+    return found
 
 
-def _group_by_token(patterns: list[list[str]], position: int) -> dict[str | None, list[list[str]]]:
-    """Group patterns by their token at `position`; shorter patterns go under None."""
-    groups: dict[str | None, list[list[str]]] = {}
-    for tokens in patterns:
-        groups.setdefault(tokens[position] if position < len(tokens) else None, []).append(tokens)
-    return groups
+def _iter_columns(masks: dict[str, int]) -> Iterator[tuple[int, dict[str, int]]]:
+    """Yield each position without end, and the combined mask of the patterns by their token."""
+    rows = [(pattern.split("."), mask) for pattern, mask in masks.items()]
+    for position in count():
+        rows = [row for row in rows if position < len(row[0])]
+        by_token: dict[str, int] = {}
+        for parts, mask in rows:
+            by_token[parts[position]] = by_token.get(parts[position], 0) | mask
+        yield position, by_token
 
 
 def is_subset(pattern: str, of: str) -> bool:
@@ -147,9 +192,7 @@ Matcher: TypeAlias = Callable[[str], bool]
 
 def is_literal(pattern: str) -> bool:
     """Return whether a pattern has no wildcard tokens."""
-    if "*" not in pattern and ">" not in pattern:
-        return True
-    return not any(token in ("*", ">") for token in pattern.split("."))
+    return not has_wildcard(pattern)
 
 
 def bounds(pattern: str) -> tuple[str, str | None]:
@@ -157,11 +200,8 @@ def bounds(pattern: str) -> tuple[str, str | None]:
 
     `start` is the literal prefix, including its final dot. An `end` of None is unbounded.
     """
-    tokens = pattern.split(".")
-    first = next(
-        (position for position, token in enumerate(tokens) if token in ("*", ">")), len(tokens)
-    )
-    prefix = "".join(f"{token}." for token in tokens[:first])
+    wildcard = _WILDCARD.search(f".{pattern}.")
+    prefix = pattern[: wildcard.start()] if wildcard else f"{pattern}."
     return prefix, f"{prefix[:-1]}{_AFTER_DOT}" if prefix else None
 
 
@@ -198,7 +238,8 @@ def _compile_pattern(pattern: str) -> Matcher:
     prefix = _literal_prefix(pattern)
     if prefix:
         return lambda subject: subject.startswith(prefix)
-    return lambda subject: matches(pattern, subject)
+    pattern_tokens = pattern.split(".")
+    return lambda subject: _matches_tokens(pattern_tokens, subject.split("."))
 
 
 def _compile_by_shape(patterns: Sequence[str]) -> list[Matcher]:
@@ -215,16 +256,16 @@ def _compile_by_shape(patterns: Sequence[str]) -> list[Matcher]:
         )
         group = groups.setdefault((len(tokens), tokens[-1] == ">", positions), {})
         group[tuple(tokens[position] for position in positions)] = pattern
-    for (count, is_open, positions), literal_tokens in groups.items():
+    for (length, is_open, positions), literal_tokens in groups.items():
         if len(literal_tokens) == 1:
             others += map(_compile_pattern, literal_tokens.values())
         else:
-            others.append(_compile_group(count, positions, literal_tokens, is_open=is_open))
+            others.append(_compile_group(length, positions, literal_tokens, is_open=is_open))
     return others
 
 
 def _compile_group(
-    count: int,
+    length: int,
     positions: Sequence[int],
     literal_tokens: Container[tuple[str, ...]],
     *,
@@ -232,7 +273,7 @@ def _compile_group(
 ) -> Matcher:
     def matches(subject: str) -> bool:
         parts = subject.split(".")
-        if len(parts) != count and not (is_open and len(parts) > count):
+        if len(parts) != length and not (is_open and len(parts) > length):
             return False
         return tuple([parts[position] for position in positions]) in literal_tokens
 
@@ -254,14 +295,16 @@ def _compile_filters(filters: Sequence[str]) -> Matcher:
         [pattern for pattern in filters if not (is_literal(pattern) or _literal_prefix(pattern))]
     )
 
+    longest = max(map(len, prefixes), default=0)
+
     def matches(subject: str) -> bool:
         if subject in literals:
             return True
-        end = subject.find(".") + 1 if prefixes else 0
+        end = subject.find(".", 0, longest) + 1
         while end:
             if subject[:end] in prefixes:
                 return True
-            end = subject.find(".", end) + 1
+            end = subject.find(".", end, longest) + 1
         return any(is_match(subject) for is_match in rest)
 
     return matches

@@ -5,11 +5,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcore.nats.subject import (
+    any_overlap,
     has_wildcard,
     is_subset,
     is_valid_literal,
     is_valid_subject,
     is_well_formed,
+    list_covered,
+    list_overlapping,
     matches,
     overlaps,
     tokens,
@@ -93,3 +96,16 @@ def test_overlap_and_subset_agree_with_matching_every_subject(a: str, b: str) ->
 
 def test_tokens_splits_on_dots() -> None:
     assert tokens("a.b..c") == ["a", "b", "", "c"]
+
+
+# Not all of these are well-formed: a configuration's patterns are compared before that is checked.
+LISTS = st.lists(PATTERNS | st.sampled_from(["", "a..b", "a.>.b", "a*"]), max_size=6)
+
+
+@given(LISTS, LISTS)
+def test_list_comparisons_agree_with_comparing_each_pair(ones: list[str], others: list[str]):
+    assert any_overlap(ones, others) == any(overlaps(a, b) for a in ones for b in others)
+    assert list_overlapping(ones) == [
+        a for index, a in enumerate(ones) if any(overlaps(a, b) for b in ones[index + 1 :])
+    ]
+    assert list_covered(ones) == [a for a in ones if sum(is_subset(a, b) for b in ones) > 1]

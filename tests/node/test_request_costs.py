@@ -4,6 +4,7 @@ Cost is measured in executed lines of Python, which unlike time is the same in e
 """
 
 import sys
+from random import Random
 
 import pytest
 
@@ -80,3 +81,36 @@ def test_cost_does_not_grow_with_other_consumers(name):
         count_lines(REQUESTS[name], build_server(consumers=count)) for count in (1, 300)
     )
     assert large < 1.1 * small
+
+
+def create_stream(server: NodeHarness, **config) -> None:
+    call_api(server, "STREAM.CREATE.s", name="s", **config)
+
+
+def create_work_queue(server: NodeHarness, filters: list[str]) -> None:
+    create_stream(server, subjects=["a.>"], retention="workqueue")
+    for name, half in ("c", filters[::2]), ("d", filters[1::2]):
+        config = {"durable_name": name, "ack_policy": "explicit", "filter_subjects": half}
+        call_api(server, f"CONSUMER.CREATE.s.{name}", stream_name="s", config=config)
+
+
+PATTERN_LISTS = {
+    "subjects": lambda server, patterns: create_stream(server, subjects=patterns),
+    "consumer filters": create_work_queue,
+}
+
+
+@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("name", PATTERN_LISTS)
+def test_cost_of_a_pattern_list_and_its_replay_is_linear(name, seed):
+    def count(length):
+        rng = Random(seed)
+        patterns = [".".join(["a", *rng.choices("a*", k=60), str(n)]) for n in range(length)]
+
+        def create_and_restart(server):
+            PATTERN_LISTS[name](server, patterns)
+            NodeHarness(server.stores).sync()
+
+        return count_lines(create_and_restart, build_server())
+
+    assert count(128) < 4.4 * count(32)

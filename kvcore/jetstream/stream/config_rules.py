@@ -231,6 +231,7 @@ _MIN_MARKER_TTL_TEXT = f"{limits.MIN_MARKER_TTL_NS // SECOND_NS} second"
 def _check_subjects(config: StreamConfig) -> None:
     if len(config.subjects) > limits.MAX_PATTERNS:
         raise _config_error(f"too many subjects, maximum allowed is {limits.MAX_PATTERNS}")
+    overlapping = subjects.list_overlapping(config.subjects)
     for index, subject in enumerate(config.subjects):
         if not subjects.is_valid_subject(subject):
             raise _config_error("invalid subject")
@@ -240,8 +241,8 @@ def _check_subjects(config: StreamConfig) -> None:
             raise _config_error("capturing all subjects requires replicas of 1")
         if not config.no_ack:
             _check_reserved(subject)
-        pair = subjects.first_overlap((subject,), config.subjects[index + 1 :])
-        if pair is not None:
+        later = config.subjects[index + 1 :]
+        if subject in overlapping and (pair := subjects.first_overlap((subject,), later)):
             first, second = (quote_json(pattern, html=False) for pattern in pair)
             raise _config_error(f"subject {first} overlaps with {second}")
 
@@ -252,7 +253,7 @@ def _normalize_republish(config: StreamConfig) -> StreamConfig:
         return config
     source = str(config.republish.get("src") or ">")
     target = str(config.republish.get("dest") or "")
-    if any(subjects.overlaps(target, subject) for subject in config.subjects):
+    if subjects.any_overlap((target,), config.subjects):
         raise _config_error("stream configuration for republish destination forms a cycle")
     if target and Transform.from_config(config.republish) is None:
         text = f"republish with transform from '{source}' to '{target}' not valid"
