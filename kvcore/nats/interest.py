@@ -1,7 +1,8 @@
 """A subject trie that finds the subscriptions matching a published subject.
 
-The trie has one level per token. Each level branches on the literal token, `*` and the terminal
-`>`. Matching `a.b` visits a few nodes on two levels, regardless of the number of subscriptions.
+A node branches on the next token: a literal, `*` or the terminal `>`. Matching `a.b` visits a few
+nodes on two levels, regardless of the number of subscriptions. Tokens without a branch between them
+share a node (a radix tree), so a subject of any depth adds at most three nodes.
 
          root ── a ── b        {plain: s1}
           │      └─── *        {queues: q: s2, s3}
@@ -18,6 +19,7 @@ literal subscription invalidates only its subject and stem; a wildcard clears th
 Matching is iterative, because an untrusted subject can have 2,000 tokens and overflow the stack.
 """
 
+from operator import itemgetter
 from typing import Generic, Protocol, TypeVar
 
 from kvcore import limits
@@ -51,12 +53,16 @@ class Match(FrozenStruct, Generic[S]):
 
 
 class _Node(Generic[S]):
-    """A trie node. Its dicts serve as insertion-ordered sets."""
+    """A trie node. Its dicts serve as insertion-ordered sets.
 
-    __slots__ = ("children", "plain", "queues")
+    `edge` holds the tokens between its parent and it, and the first of them is its key there.
+    """
 
-    def __init__(self) -> None:
-        self.children: dict[str, _Node[S]] = {}  # `*` and `>` are keys of their own
+    __slots__ = ("children", "edge", "plain", "queues")
+
+    def __init__(self, edge: str) -> None:
+        self.edge = edge
+        self.children: dict[str, _Node[S]] = {}  # `>` never shares a node
         self.plain: dict[S, None] | None = None
         self.queues: dict[str, dict[S, None]] | None = None
 
@@ -66,6 +72,37 @@ class _Node(Generic[S]):
     def has_literal_children(self) -> bool:
         return len(self.children) > ("*" in self.children) + (">" in self.children)
 
+    def add_child(self, tokens: list[str], start: int) -> "tuple[_Node[S], int]":
+        """Return the next node for `tokens[start:]` and where it ends, creating it if necessary."""
+        key = tokens[start]
+        child = self.children.get(key)
+        if child is None:
+            end = len(tokens) - (tokens[-1] == ">" and key != ">")
+            child = self.children[key] = _Node(".".join(tokens[start:end]))
+            return child, end
+
+        edge, shared = child.edge.split("."), 1
+        most = min(len(edge), len(tokens) - start)
+        while shared < most and edge[shared] == tokens[start + shared]:
+            shared += 1
+        if shared < len(edge):
+            lower = child
+            lower.edge = ".".join(edge[shared:])
+            child = self.children[key] = _Node(".".join(edge[:shared]))
+            child.children[edge[shared]] = lower
+        return child, start + shared
+
+    def prune_child(self, key: str) -> None:
+        """Remove a child that has become empty, or merge it with its own only child."""
+        child = self.children[key]
+        if child.is_empty():
+            del self.children[key]
+        elif len(child.children) == 1 and not (child.plain or child.queues):
+            (lower,) = child.children.values()
+            if lower.edge != ">":
+                lower.edge = f"{child.edge}.{lower.edge}"
+                self.children[key] = lower
+
 
 class Interest(Generic[S]):
     """A trie of one server's subscriptions, indexed by subject."""
@@ -73,7 +110,7 @@ class Interest(Generic[S]):
     __slots__ = ("_by_stem", "_cache", "_count", "_root")
 
     def __init__(self) -> None:
-        self._root: _Node[S] = _Node()
+        self._root: _Node[S] = _Node("")
         self._cache: dict[str, Match[S]] = {}
         # Cached matches that don't depend on the subject's last token, by stem.
         self._by_stem: dict[str, Match[S]] = {}
@@ -84,13 +121,11 @@ class Interest(Generic[S]):
 
     def insert(self, sub: S) -> None:
         """Add a new subscription. Its subject must be well-formed."""
-        node = self._root
-        for token in sub.subject.split("."):
-            assert token, "an empty token can't be subscribed to"
-            child = node.children.get(token)
-            if child is None:
-                child = node.children[token] = _Node()
-            node = child
+        tokens = sub.subject.split(".")
+        assert "" not in tokens, "an empty token can't be subscribed to"
+        node, depth = self._root, 0
+        while depth < len(tokens):
+            node, depth = node.add_child(tokens, depth)
         if sub.queue:
             if node.queues is None:
                 node.queues = {}
@@ -107,10 +142,12 @@ class Interest(Generic[S]):
     def remove(self, sub: S) -> None:
         """Remove a subscription and prune the nodes that become empty."""
         tokens = sub.subject.split(".")
-        path = [self._root]
-        for token in tokens:
-            path.append(path[-1].children[token])
-        leaf = path[-1]
+        path: list[tuple[_Node[S], str]] = []
+        leaf, depth = self._root, 0
+        while depth < len(tokens):
+            path.append((leaf, tokens[depth]))
+            leaf = leaf.children[tokens[depth]]
+            depth += leaf.edge.count(".") + 1
         if sub.queue:
             assert leaf.queues is not None, "unknown queue group"
             del leaf.queues[sub.queue][sub]
@@ -120,10 +157,8 @@ class Interest(Generic[S]):
             assert leaf.plain is not None, "unknown subscription"
             del leaf.plain[sub]
         self._count -= 1
-        for depth in range(len(tokens), 0, -1):
-            if not path[depth].is_empty():
-                break
-            del path[depth - 1].children[tokens[depth - 1]]
+        for parent, key in reversed(path):
+            parent.prune_child(key)
         self._invalidate_cache(sub.subject)
 
     def match(self, subject: str) -> Match[S]:
@@ -158,43 +193,55 @@ class Interest(Generic[S]):
 
     def _walk(self, subject: str) -> tuple[Match[S], bool]:
         """Return the matches, and whether they are independent of the last token."""
-        plain: list[S] = []
-        queues: dict[str, list[S]] = {}
         tokens = subject.split(".")
         if "" in tokens:
             return Match((), ()), False
-        frontier = [self._root]
-        for token in tokens[:-1]:
-            frontier = _advance_frontier(frontier, token, plain, queues)
-        covers_stem = not any(node.has_literal_children() for node in frontier)
-        for node in _advance_frontier(frontier, tokens[-1], plain, queues):
-            _collect(node, plain, queues)
-        matched = Match(tuple(plain), tuple(tuple(members) for members in queues.values()))
-        return matched, covers_stem
+
+        found: list[tuple[int, _Node[S]]] = []
+        covers_stem = True
+        last = len(tokens) - 1
+        pending = [(self._root, 0)]  # nodes that match the tokens before this depth
+        while pending:
+            node, depth = pending.pop()
+            if depth > last:
+                found.append((depth, node))
+                continue
+            if ">" in node.children:
+                found.append((depth, node.children[">"]))
+            if depth == last and node.has_literal_children():
+                covers_stem = False
+
+            token = tokens[depth]
+            for key in ("*",) if token in ("*", ">") else ("*", token):
+                if (child := node.children.get(key)) is None:
+                    continue
+                edge = child.edge.split(".", last + 1 - depth)
+                end = depth + len(edge)
+                mismatch = _find_mismatch(edge, tokens, depth)
+                if mismatch == end:
+                    pending.append((child, end))
+                if mismatch >= last == end - 1 and edge[-1] != "*":
+                    covers_stem = False
+        return _collect(found), covers_stem
 
 
-def _advance_frontier(
-    frontier: list[_Node[S]], token: str, plain: list[S], queues: dict[str, list[S]]
-) -> list[_Node[S]]:
-    """Advance the frontier by one token, collecting `>` subscriptions along the way."""
-    next_frontier: list[_Node[S]] = []
-    for node in frontier:
-        tail = node.children.get(">")
-        if tail is not None:
-            _collect(tail, plain, queues)
-        if token not in ("*", ">"):
-            literal = node.children.get(token)
-            if literal is not None:
-                next_frontier.append(literal)
-        star = node.children.get("*")
-        if star is not None:
-            next_frontier.append(star)
-    return next_frontier
+def _find_mismatch(edge: list[str], tokens: list[str], position: int) -> int:
+    """Return where an edge that starts at `position` ends or stops matching the tokens."""
+    for expected in edge:
+        if position == len(tokens) or expected not in ("*", tokens[position]):
+            break
+        position += 1
+    return position
 
 
-def _collect(node: _Node[S], plain: list[S], queues: dict[str, list[S]]) -> None:
-    if node.plain:
-        plain.extend(node.plain)
-    if node.queues:
-        for name, members in node.queues.items():
-            queues.setdefault(name, []).extend(members)
+def _collect(found: list[tuple[int, _Node[S]]]) -> Match[S]:
+    """Return the subscriptions of (depth, node) pairs, those nearest to the root first."""
+    plain: list[S] = []
+    queues: dict[str, list[S]] = {}
+    for _, node in sorted(found, key=itemgetter(0)):
+        if node.plain:
+            plain.extend(node.plain)
+        if node.queues:
+            for name, members in node.queues.items():
+                queues.setdefault(name, []).extend(members)
+    return Match(tuple(plain), tuple(map(tuple, queues.values())))

@@ -1,7 +1,9 @@
 """The subscription tree returns the same matches as testing each pattern separately."""
 
 from dataclasses import dataclass
+from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -151,3 +153,22 @@ def test_tree_agrees_with_a_list_of_patterns(steps: list[tuple[str, str, str]]) 
             expected = [[id(t) for t in subscribers if t.queue == name] for name in names]
             assert groups == sorted(map(sorted, expected))
     assert len(tree) == len(model)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_tree_has_at_most_three_nodes_per_subscription(seed: int) -> None:
+    def count_nodes(node) -> int:
+        return sum(1 + count_nodes(child) for child in node.children.values())
+
+    rng = Random(seed)
+    trunk = rng.choices("ab*", k=500)
+    branches = ([*trunk[: rng.randrange(500)], *rng.choices("ab*", k=20)] for _ in range(30))
+    model = [FakeSubscriber(".".join(tokens) + rng.choice(["", ".>"])) for tokens in branches]
+    tree = interest(*model)
+    while model:
+        assert count_nodes(tree._root) <= 3 * len(model)
+        for last in "ab":
+            subject = rng.choice(model).subject[:-1] + last
+            expected = {each for each in model if matches(each.subject, subject)}
+            assert set(tree.match(subject).plain) == expected
+        tree.remove(model.pop(rng.randrange(len(model))))
