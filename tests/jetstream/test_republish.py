@@ -22,12 +22,14 @@ from tests.support.stream_harness import StreamHarness
         ("a.*", "b.$0", "a.q", "b.a"),
         ("a.*", "b.x$1.$x.{{wildcard(1)}}z", "a.q", "b.x$1.$x.{{wildcard(1)}}z"),
         ("a", "b", "a", "b"),
+        ("*.>", "é.$1.{{wildcard(1)}}.>", "ü.ö.x", "é.ü.ü.ö.x"),
     ],
 )
 def test_transform_substitutes_wildcards(source, target, subject, made):
     transform = Transform.parse(source, target)
     assert transform is not None
-    assert transform.apply(subject) == made
+    assert transform.apply(subject, max_bytes=len(made.encode())) == made
+    assert transform.apply(subject, max_bytes=len(made.encode()) - 1) is None
 
 
 @pytest.mark.parametrize(
@@ -94,7 +96,7 @@ def test_immediately_evicted_message_is_still_republished():
     for limit in ({"max_msgs_per_subject": 1}, {"max_msgs": 1}, {"max_bytes": 1, "discard": "old"}):
         harness = StreamHarness(republish=republish, **limit)
         outcomes = [harness.apply(Publish("s.a", "", None, b"%d" % at, START)) for at in range(3)]
-        copies = [build_republished(harness.stream.config, outcome) for outcome in outcomes]
+        copies = [build_republished(harness.stream, outcome) for outcome in outcomes]
         assert [copy.payload for copy in copies if copy is not None] == [b"0", b"1", b"2"]
 
 
@@ -108,4 +110,4 @@ def _republish(republish, subject):
     harness.apply(UpdateConfig(changed.encode(), "", START))
     outcome = harness.apply(Publish(subject, "", None, b"v", START))
     assert outcome.stored == 1
-    return build_republished(harness.stream.config, outcome)
+    return build_republished(harness.stream, outcome)

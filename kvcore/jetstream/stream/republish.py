@@ -14,34 +14,28 @@ Limit markers are not republished.
 from kvcore import limits
 from kvcore.jetstream.actions import Reply
 from kvcore.jetstream.go_format import rfc3339
-from kvcore.jetstream.stream.config import StreamConfig
 from kvcore.jetstream.stream.outcome import Outcome
-from kvcore.jetstream.stream.subject_transform import Transform
-from kvcore.nats import subject as subjects
+from kvcore.jetstream.stream.stream import Stream
 
 
-def build_republished(config: StreamConfig, outcome: Outcome) -> Reply | None:
+def build_republished(stream: Stream, outcome: Outcome) -> Reply | None:
     """Build the republished copy of a newly stored message, or return None if there is none."""
-    settings = config.republish
-    message = outcome.message
-    if settings is None or message is None:
+    transform, message = stream.republish_transform, outcome.message
+    if transform is None or message is None:
         return None
-    transform = Transform.from_config(settings)
-    if transform is None or not subjects.matches(transform.source, message.subject):
+    destination = transform.apply(message.subject, limits.MAX_CONTROL_LINE_BYTES)
+    if destination is None:
         return None
-    destination = transform.target(message.subject)
-    if len(destination.encode("utf-8", "surrogateescape")) > limits.MAX_CONTROL_LINE_BYTES:
-        return None  # the subject would not fit in a protocol line
 
     added_headers = {
-        "Nats-Stream": config.name,
+        "Nats-Stream": stream.name,
         "Nats-Subject": message.subject,
         "Nats-Sequence": message.seq,
         "Nats-Time-Stamp": rfc3339(message.time),
         "Nats-Last-Sequence": outcome.previous,
     }
     payload = message.payload
-    if settings.get("headers_only"):
+    if (stream.config.republish or {}).get("headers_only"):
         added_headers["Nats-Msg-Size"] = len(payload)
         payload = b""
 

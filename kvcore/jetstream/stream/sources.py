@@ -21,6 +21,7 @@ another leader may propose the same message. Each `Copy` therefore names its pre
 and is applied only at that position, which prevents both duplicates and silent gaps.
 """
 
+from collections.abc import Iterable
 from hashlib import sha256
 from typing import cast
 
@@ -35,11 +36,11 @@ from kvcore.limits import (
     MAX_COPIES_PER_ITERATION_BYTES,
     MAX_COPY_SCAN_SEQUENCES,
     MAX_SEQUENCE,
+    MAX_SOURCE_LABEL_BYTES,
     MAX_TIME_NS,
     Nanos,
 )
 from kvcore.nats import headers
-from kvcore.nats import subject as subjects
 from kvcore.nats.subject import compile_matcher
 from kvcore.storage import keys
 from kvcore.storage.overlay import Records
@@ -71,14 +72,10 @@ class Origin(FrozenStruct):
     start_seq: int = 0
     start_time: Nanos | None = None
 
-    def subject(self, original: str) -> str:
-        """Return the local subject for an origin subject that matches the filters."""
-        for pattern, target in zip(self.filters, self.targets, strict=False):
-            if target and subjects.matches(pattern, original):
-                transform = Transform.parse(pattern, target)
-                assert transform is not None, "validated at stream creation"
-                return transform.apply(original)
-        return original
+    def parse_transforms(self) -> tuple[Transform, ...]:
+        """Return the transforms of the filters that have a target."""
+        pairs = zip(self.filters, self.targets, strict=False)
+        return tuple(filter(None, (Transform.parse(*pair) for pair in pairs)))
 
     def header(self, block: bytes | None, seq: int, original: str, incarnation: str) -> bytes:
         """Build the header block for the local copy of an origin's message."""
@@ -91,7 +88,10 @@ class Origin(FrozenStruct):
             block = headers.without(block, (SOURCE_HEADER,))
         filters = "\f".join(self.filters) or ">"
         targets = "\f".join(target or ">" for target in self.targets) or ">"
-        value = f"{self.name} {seq} {filters} {targets} {original} {incarnation}"
+        label = f"{filters} {targets}"
+        if len(label.encode("utf-8", "surrogateescape")) > MAX_SOURCE_LABEL_BYTES:
+            label = "> >"  # every copy would store it, and only people read it
+        value = f"{self.name} {seq} {label} {original} {incarnation}"
         return headers.with_header(block, SOURCE_HEADER, value)
 
 
@@ -233,11 +233,18 @@ def find_start_seq(origin: Origin, messages: Messages) -> int:
 
 
 def build_copy_command(
-    origin: Origin, message: StoredMessage, after: int, incarnation: str, now: Nanos
+    origin: Origin,
+    transforms: Iterable[Transform],
+    message: StoredMessage,
+    *,
+    after: int,
+    incarnation: str,
+    now: Nanos,
 ) -> Copy:
     """Build the command that stores an origin's message in the local stream."""
+    results = (transform.apply(message.subject) for transform in transforms)
     return Copy(
-        origin.key, incarnation, after, message.seq, origin.subject(message.subject),
+        origin.key, incarnation, after, message.seq, next(filter(None, results), message.subject),
         origin.header(message.header, message.seq, message.subject, incarnation),
         message.payload, message.time, now,
     )  # fmt: skip

@@ -11,6 +11,7 @@ The only supported mapping function is `wildcard`.
 """
 
 import re
+from collections import Counter
 from collections.abc import Mapping
 
 from kvcore import limits
@@ -18,17 +19,23 @@ from kvcore.nats import subject as subjects
 from kvcore.structs import FrozenStruct
 
 _REFERENCE = re.compile(r"\$(\d{1,9})|\{\{\s*[wW]ildcard\s*\(\s*(\d{1,9})\s*\)\s*\}\}", re.ASCII)
+_REST = -1
 
 
 class Transform(FrozenStruct):
     """A parsed subject transform.
 
     `parts` are the target's tokens. An integer n refers to the token matched by the source's nth
-    `*`, and 0 to the subject's first token.
+    `*`, 0 to the subject's first token, and `_REST` to the tokens matched by `>`.
+
+    `fixed_bytes` (the literals and dots) and `reference_counts` give a result's size before it is
+    built: a target that repeats one long token can otherwise fill the memory.
     """
 
     source: str
     parts: tuple[str | int, ...]
+    fixed_bytes: int
+    reference_counts: tuple[tuple[int, int], ...]
 
     @classmethod
     def parse(cls, source: str, target: str) -> "Transform | None":
@@ -40,19 +47,22 @@ class Transform(FrozenStruct):
 
         wildcards = source_tokens.count("*")
         has_wildcard = bool(wildcards) or source_tokens[-1] == ">"
-        parts: list[str | int] = []
-        for token in tokens:
+        numbers = {">": _REST}
+        for token in dict.fromkeys(tokens):
             reference = _REFERENCE.fullmatch(token)
             if reference is not None:
                 number = int(reference.group(1) or reference.group(2))
                 if number > wildcards or not has_wildcard:
                     return None
-                parts.append(number)
+                numbers[token] = number
             elif (token[:2], token[-2:]) == ("{{", "}}") or not subjects.is_valid_subject(token):
                 return None
-            else:
-                parts.append(token)
-        return cls(source, tuple(parts))
+
+        parts = tuple([numbers.get(token, token) for token in tokens])
+        counts = Counter(parts).items()
+        literal_bytes = sum(_count_bytes(part) * n for part, n in counts if isinstance(part, str))
+        references = tuple((part, n) for part, n in counts if isinstance(part, int))
+        return cls(source, parts, literal_bytes + len(parts) - 1, references)
 
     @classmethod
     def from_config(cls, settings: Mapping[str, object]) -> "Transform | None":
@@ -62,33 +72,25 @@ class Transform(FrozenStruct):
     @property
     def target_pattern(self) -> str:
         """A wildcard subject that matches every result of the transform."""
-        return ".".join("*" if isinstance(part, int) else part for part in self.parts)
+        wildcards = (">" if part == _REST else part for part in self.parts)
+        return ".".join("*" if isinstance(part, int) else part for part in wildcards)
 
-    def apply(self, subject: str) -> str:
-        """Transform a matching subject, or keep it if the result would be too long to store.
-
-        A target that repeats one long token is enough to exceed the limit.
-        """
-        transformed = self.target(subject)
-        is_too_long = len(transformed.encode("utf-8", "surrogateescape")) > limits.MAX_SUBJECT_BYTES
-        return subject if is_too_long else transformed
-
-    def target(self, subject: str) -> str:
-        """Transform a matching subject without checking the length of the result."""
-        tokens = subject.split(".")
-        source_tokens = self.source.split(".")
+    def apply(self, subject: str, max_bytes: int = limits.MAX_SUBJECT_BYTES) -> str | None:
+        """Transform a subject. Return None if it doesn't match or the result is too long."""
+        if not subjects.matches(self.source, subject):
+            return None
+        tokens, source_tokens = subject.split("."), self.source.split(".")
         captures = [tokens[0]]
         captures += [
             token for token, pattern in zip(tokens, source_tokens, strict=False) if pattern == "*"
         ]
-        rest = ".".join(tokens[len(source_tokens) - 1 :])
+        captures.append(".".join(tokens[len(source_tokens) - 1 :]))
 
-        target_tokens = []
-        for part in self.parts:
-            if isinstance(part, int):
-                target_tokens.append(captures[part])
-            elif part == ">":
-                target_tokens.append(rest)
-            else:
-                target_tokens.append(part)
-        return ".".join(target_tokens)
+        size = sum(_count_bytes(captures[part]) * count for part, count in self.reference_counts)
+        if self.fixed_bytes + size > max_bytes:
+            return None
+        return ".".join([captures[part] if isinstance(part, int) else part for part in self.parts])
+
+
+def _count_bytes(text: str) -> int:
+    return len(text.encode("utf-8", "surrogateescape"))
