@@ -148,6 +148,16 @@ def test_source_filters_and_renames(server):
     )
 
 
+def test_stream_with_two_sources_of_one_origin_can_be_updated_and_deleted(server):
+    server.make("twice", subjects=["twice.*"])
+    both = [{"name": "twice", "filter_subject": f"twice.{key}"} for key in "ab"]
+    server.make("S", sources=both)
+    assert "error" not in server.update("S", sources=both, max_msgs=5)
+    server.put("twice.b")
+    assert server.subjects_by_seq("S") == {1: "twice.b"}
+    assert server.ask("STREAM.DELETE.S")["success"]
+
+
 def test_copy_strips_expected_headers_and_replaces_source_header(server):
     server.make("M", mirror={"name": "O"})
     server.make("S", sources=[{"name": "O"}])
