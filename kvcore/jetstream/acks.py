@@ -14,9 +14,9 @@ does not count as an ack.
 
 from enum import Enum
 
-from kvcore.jetstream.documents import read_object
 from kvcore.jetstream.errors import ConfigError
 from kvcore.jetstream.go_format import parse_duration
+from kvcore.jetstream.request_limits import read_request
 from kvcore.limits import Nanos
 from kvcore.nats.integers import INT64, UINT64, parse_integer
 from kvcore.structs import FrozenStruct
@@ -83,7 +83,7 @@ def parse_nak_delay(rest: bytes) -> Nanos | None:
     if not text.startswith(b"{"):
         return parse_duration(text.decode("utf-8", "replace"))
     try:
-        delay = read_object(text).get("delay") or 0
+        delay = read_request(text).get("delay") or 0
     except ConfigError:
         return None
     return delay if type(delay) is int and delay in INT64 else None

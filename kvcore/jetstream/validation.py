@@ -11,9 +11,9 @@ from typing import Annotated, TypeAlias, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from kvcore.jetstream.documents import read_object
 from kvcore.jetstream.errors import ConfigError, invalid_json
 from kvcore.jetstream.go_format import parse_rfc3339, quote_json
+from kvcore.jetstream.request_limits import read_request
 from kvcore.limits import Nanos
 from kvcore.structs import FrozenStruct
 
@@ -30,8 +30,8 @@ class StrictStruct(FrozenStruct, forbid_unknown_fields=True):
 
 
 def parse_request(payload: bytes, schema: type[_StructT]) -> _StructT:
-    """Parse a JSON payload and `validate` it. An empty payload is an empty object."""
-    return validate(read_object(payload), schema)
+    """Parse a request within its limits and `validate` it. An empty payload is an empty object."""
+    return validate(read_request(payload), schema)
 
 
 def validate(

@@ -26,7 +26,7 @@ from kvcore.nats.auth import Authenticator, Identity
 from kvcore.nats.connect import ConnectOptions, update_options
 from kvcore.nats.ops import Pub, Sub, Unsub
 from kvcore.nats.permissions import PermissionChecker
-from kvcore.nats.subject import is_well_formed
+from kvcore.nats.subject import is_too_deep, is_well_formed
 
 AUTHORIZATION_VIOLATION = "Authorization Violation"
 INVALID_PROTOCOL = "invalid client protocol"
@@ -241,6 +241,10 @@ class Session:
         if op.sid not in self.subscriptions:
             if not is_well_formed(op.subject):
                 self.send(replies.err(INVALID_SUBJECT))
+                return None
+            if is_too_deep(op.subject):  # nats-server's error for `max_sub_tokens`
+                text = f"{_VIOLATION} Subscription to {replies.quoted(op.subject)}, too many tokens"
+                self.send(replies.err(text))
                 return None
             subscription = self.subscriptions[op.sid] = Subscription(self, op)
             if rights is not None and rights.needs_filter(op.subject, op.queue):

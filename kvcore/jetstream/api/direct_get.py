@@ -22,9 +22,9 @@ from kvcore.jetstream.actions import Action, Reply, ReplyBatch
 from kvcore.jetstream.api.cluster_info import ClusterView
 from kvcore.jetstream.api.error_boundary import ErrorBoundary
 from kvcore.jetstream.api.request import Catalog
-from kvcore.jetstream.documents import read_object
-from kvcore.jetstream.errors import ConfigError
+from kvcore.jetstream.errors import BAD_REQUEST, ConfigError
 from kvcore.jetstream.go_format import rfc3339
+from kvcore.jetstream.request_limits import read_request
 from kvcore.jetstream.stream.config import StreamConfig
 from kvcore.jetstream.stream.records import StoredMessage
 from kvcore.jetstream.stream.stream import Stream
@@ -62,10 +62,10 @@ class GetRequest(StrictStruct):
 
 
 def parse(payload: bytes, *, strict: bool = False) -> GetRequest:
-    """Parse a get request, or raise `ConfigError` (10025). `strict` rejects unknown fields."""
+    """Parse a get request, or raise `ConfigError`. `strict` rejects unknown fields."""
     fields = {
         name: value
-        for name, value in read_object(payload).items()
+        for name, value in read_request(payload).items()
         if strict or name in GetRequest.__struct_fields__
     }
     return validate(fields, GetRequest, times=("start_time", "up_to_time"))
@@ -77,8 +77,8 @@ def direct_get(stream: Stream, reply: str, payload: bytes) -> Reply | ReplyBatch
         return _build_status(reply, "408 Empty Request")
     try:
         request = parse(payload)
-    except ConfigError:
-        return _build_status(reply, "408 Malformed Request")
+    except ConfigError as rejection:
+        return _build_rejection(reply, rejection)
 
     if request.is_empty:
         return _build_status(reply, "408 Empty Request")
@@ -108,8 +108,8 @@ def direct_get_last(stream: Stream, reply: str, subject: str, payload: bytes) ->
     if payload:
         try:
             request = parse(payload)
-        except ConfigError:
-            return _build_status(reply, "408 Malformed Request")
+        except ConfigError as rejection:
+            return _build_rejection(reply, rejection)
         if not request.is_empty or request.batch or request.up_to_seq or request.up_to_time:
             return _build_status(reply, "408 Bad Request")
         no_header = request.no_hdr
@@ -217,6 +217,12 @@ class _Progress(NamedTuple):
 
 def _build_status(reply: str, status: str) -> Reply:
     return Reply(reply, b"", f"NATS/1.0 {status}\r\n\r\n".encode())
+
+
+def _build_rejection(reply: str, rejection: ConfigError) -> Reply:
+    is_over_limit = rejection.error.err_code == BAD_REQUEST.err_code
+    text = f"Bad Request - {rejection}" if is_over_limit else "Malformed Request"
+    return _build_status(reply, f"408 {text}")
 
 
 def _build_internal_error(reply: str) -> Reply:

@@ -31,7 +31,7 @@ from kvcore.jetstream.commands import (
     Purge,
     UpdateStream,
 )
-from kvcore.jetstream.documents import read_object, write
+from kvcore.jetstream.documents import write
 from kvcore.jetstream.errors import (
     BAD_REQUEST,
     NO_MESSAGE_FOUND,
@@ -41,6 +41,7 @@ from kvcore.jetstream.errors import (
     ConfigError,
     invalid_config,
 )
+from kvcore.jetstream.request_limits import read_request
 from kvcore.jetstream.stream.config import from_json
 from kvcore.jetstream.stream.config_rules import NAME_RULE, require_engine
 from kvcore.jetstream.stream.source_rules import check_source_count
@@ -83,8 +84,9 @@ def account_info(context: Context, call: Call) -> Fields | Action:
 
 def create(context: Context, call: Call) -> Action:
     """Handle STREAM.CREATE."""
-    _require_name(call)
-    require_engine(context.identity.engines, read_object(call.payload))
+    document = read_request(call.payload)
+    _require_name(call, document.get("name"))
+    require_engine(context.identity.engines, document)
     check_source_count(from_json(call.payload))
     return ProposeMeta(CreateStream(call.payload, call.reply, call.now))
 
@@ -96,17 +98,17 @@ def reject_backup(_context: Context, call: Call) -> Fields:
 
 def update(context: Context, call: Call) -> Action:
     """Handle STREAM.UPDATE."""
-    if not read_object(call.payload).get("name"):
+    name = read_request(call.payload).get("name")
+    if not name:
         raise ConfigError(invalid_config(NAME_RULE))
-    _require_name(call)
+    _require_name(call, name)
     context.require(call.names[0])
     check_source_count(from_json(call.payload))
     return ProposeMeta(UpdateStream(call.payload, call.reply, call.now))
 
 
-def _require_name(call: Call) -> None:
+def _require_name(call: Call, name: object) -> None:
     """Raise `ConfigError` unless the body and the subject name the same stream."""
-    name = read_object(call.payload).get("name")
     if name is not None and not isinstance(name, str):
         raise invalid_field("name", "a string")
     if name != call.names[0]:

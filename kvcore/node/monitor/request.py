@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.documents import get_json_type
 from kvcore.jetstream.go_format import rfc3339
-from kvcore.limits import SECOND_NS, Nanos
+from kvcore.limits import MAX_JSON_ITEMS, MAX_SUBJECT_BYTES, SECOND_NS, Nanos
 from kvcore.nats import json_text
 from kvcore.nats.integers import INT64, parse_integer
 from kvcore.node.io import UsageMeasured
@@ -165,8 +165,10 @@ def parse_body(payload: bytes) -> dict[str, json_text.Json]:
     """Parse a request body as a JSON object. An empty body counts as `{}`.
 
     Raises:
-        MonitorQueryError: The body is not a JSON object.
+        MonitorQueryError: The body is not a JSON object, or has too many items.
     """
+    if json_text.has_too_many_items(payload):
+        raise MonitorQueryError(f"request has more than {MAX_JSON_ITEMS} items")
     try:
         document = json_text.loads(payload) if payload.strip() else {}
     except (ValueError, RecursionError) as error:
@@ -195,6 +197,8 @@ def from_json(endpoint: str, document: Mapping[str, json_text.Json]) -> MonitorQ
             raise MonitorQueryError(f"{field.json} can't be a JSON {get_json_type(value)}")
         if type(value) is int and value not in INT64:
             raise MonitorQueryError(f"{field.json} is out of range")
+        if type(value) is str and len(value) > MAX_SUBJECT_BYTES:
+            raise MonitorQueryError(f"{field.json} has more than {MAX_SUBJECT_BYTES} characters")
         assert isinstance(value, QueryValue)
         options[field.http] = value
     return MonitorQuery(endpoint, options)
