@@ -9,10 +9,11 @@ that the source has since dropped because of new writes or its maximum age. Thes
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, aclosing
 from typing import Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from kvcore.cli.session import CommandError, JsonResponse
 from kvcore.jetstream.stream.publish_headers import read_ttl
@@ -22,6 +23,7 @@ from kvcore.structs import FrozenStruct
 MAX_REPORTED_DIFFERENCES = 5
 GAP_KEY = "kvcore-copy-gap"
 _GRACE_NS = 3 * SECOND_NS  # for rounding and for differences between the clocks
+_HEADER_SETTINGS = {"Nats-TTL": "allow_msg_ttl", "Nats-Rollup": "allow_rollup_hdrs"}
 
 
 class CopiedMessage(FrozenStruct):
@@ -35,11 +37,12 @@ class CopiedMessage(FrozenStruct):
 
     @property
     def kept_headers(self) -> Mapping[str, str]:
-        """The headers to copy: all except publish preconditions and message IDs."""
+        """The headers to copy: all except those that describe how the message was published."""
         return {
             name: value
             for name, value in self.headers.items()
-            if not name.startswith("Nats-Expected-") and name != "Nats-Msg-Id"
+            if not name.startswith(("Nats-Expected-", "Nats-Batch-"))
+            and name not in ("Nats-Msg-Id", "Nats-Stream-Source")
         }
 
     @property
@@ -83,6 +86,19 @@ class Source(Protocol):
 
     def messages(self, start: int) -> AsyncGenerator[CopiedMessage, None]:
         """Yield the messages from sequence `start` onward."""
+
+
+async def read_publishable(source: Source, start: int) -> AsyncGenerator[CopiedMessage, None]:
+    """Yield the messages from `start` onward, without the headers that the bucket has disabled.
+
+    A stream stores such headers from its sources and ignores them, but rejects them in a publish.
+    """
+    config = source.info["config"]
+    disabled = {name for name, setting in _HEADER_SETTINGS.items() if not config.get(setting)}
+    async with aclosing(source.messages(start)) as messages:
+        async for message in messages:
+            headers = {name: text for name, text in message.headers.items() if name not in disabled}
+            yield replace(message, headers=headers)
 
 
 def check_key(message: CopiedMessage) -> None:

@@ -4,7 +4,8 @@ Most fields are copied unchanged, but some would interfere with the copy. Republ
 every message, limit markers would consume sequence numbers, and a short maximum age would remove
 messages before they are verified. Each copied message also gains a header, which could exceed a
 size limit. These fields are set at the end, in the update that removes the in-progress marker.
-Placement and sources refer to the source cluster, so they are skipped with a notice.
+Placement and sources refer to the source cluster, so they are skipped with a notice. So is interest
+retention, which would discard the messages.
 
 Mirrors, counters and unfinished copies cannot be copied.
 """
@@ -41,10 +42,11 @@ def check(config: JsonResponse) -> None:
 
 def build_initial_config(info: JsonResponse, source_id: str, replicas: int | None) -> JsonResponse:
     """Build the target's configuration for the duration of the copy, tagged with `source_id`."""
+    skipped = _find_skipped_fields(info)
     config = {
         name: value
         for name, value in info["config"].items()
-        if name not in _SKIPPED_FIELDS and name not in _DEFERRED_FIELDS
+        if name not in skipped and name not in _DEFERRED_FIELDS
     }
     config["metadata"] = {**_get_user_metadata(info), IN_PROGRESS_KEY: source_id}
     config["num_replicas"] = replicas or config["num_replicas"]
@@ -63,13 +65,18 @@ def build_final_config(source: JsonResponse, target: JsonResponse) -> JsonRespon
     return {**target["config"], **deferred, "metadata": _get_user_metadata(source)}
 
 
-def describe_skipped_fields(config: JsonResponse) -> list[str]:
+def describe_skipped_fields(info: JsonResponse) -> list[str]:
     """Return a notice, with the reason, for each configured field that is not copied."""
-    return [
-        f"{name} is not copied: {reason}"
-        for name, reason in _SKIPPED_FIELDS.items()
-        if config.get(name)
-    ]
+    skipped = _find_skipped_fields(info)
+    return [f"{name} is not copied: {reason}" for name, reason in skipped.items()]
+
+
+def _find_skipped_fields(info: JsonResponse) -> dict[str, str]:
+    config, state = info["config"], info["state"]
+    skipped = {name: reason for name, reason in _SKIPPED_FIELDS.items() if config.get(name)}
+    if config.get("retention") == "interest" and 0 < state["first_seq"] <= state["last_seq"]:
+        skipped["retention"] = "without its consumers, the bucket would discard every message"
+    return skipped
 
 
 def _get_user_metadata(info: JsonResponse) -> dict[str, str]:
