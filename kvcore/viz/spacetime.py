@@ -11,12 +11,15 @@ A `Timeline` can also hold peer messages, leader terms and outages; `timeline.py
 trace. The time axis is linear, so events on very different time scales need separate diagrams.
 """
 
+import math
+from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
 from typing import Literal, TypeAlias
 
 from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture, Table
+from kvcore.viz.intervals import IntervalSet
 from kvcore.viz.spacetime_canvas import SpaceTimeCanvas
 
 CallOutcome: TypeAlias = Literal["ok", "failed", "unknown"]
@@ -177,7 +180,7 @@ def space_time_diagram(
     timeline: Timeline, *, title: str = "what happened", alt: str = ""
 ) -> Picture:
     """Draw messages, leader terms and faults over time, with a lane per client and server."""
-    clients = tuple(dict.fromkeys(call.client for call in timeline.operations))
+    clients = {call.client for call in timeline.operations}
     drawing = SpaceTimeCanvas.create(timeline.lanes, clients, timeline.span)
     drawing.canvas.text(16, 22, title, "big")
 
@@ -196,8 +199,7 @@ def space_time_diagram(
         _draw_request_and_reply(drawing, call)
     for mark in timeline.marks:
         drawing.draw_mark(mark.server, mark.at, mark.label, is_loss=mark.is_loss)
-    for lane in timeline.lanes:
-        _draw_bars(drawing, timeline, lane)
+    _draw_bars(drawing, timeline)
     drawing.finish()
 
     height = drawing.bottom + 34
@@ -214,20 +216,20 @@ def space_time_diagram(
     return Picture(drawing.canvas.render(height, title, description), description, table)
 
 
-def _draw_bars(drawing: SpaceTimeCanvas, timeline: Timeline, lane: str) -> None:
-    bars: list[tuple[float, float | None, str, str, str]] = [
-        (call.start, call.finished, call.label, call.outcome, call.problem)
-        for call in timeline.operations
-        if call.client == lane
-    ]
-    bars += [
-        (w.start, w.end, w.label, "fsync", "") for w in timeline.disk_writes if w.server == lane
-    ]
-    bars.sort(key=lambda bar: bar[0])
-    starts = [*(bar[0] for bar in bars), drawing.span]
-    for (start, end, label, kind, problem), following in zip(bars, starts[1:], strict=True):
-        times = start, drawing.span if end is None else end, following
-        drawing.draw_bar(lane, times, label, kind, problem)
+def _draw_bars(drawing: SpaceTimeCanvas, timeline: Timeline) -> None:
+    by_lane = defaultdict[str, list[tuple[float, float | None, str, str, str]]](list)
+    for call in timeline.operations:
+        bar = call.start, call.finished, call.label, call.outcome, call.problem
+        by_lane[call.client].append(bar)
+    for write in timeline.disk_writes:
+        by_lane[write.server].append((write.start, write.end, write.label, "fsync", ""))
+
+    for lane in timeline.lanes:
+        bars = sorted(by_lane[lane], key=lambda bar: bar[0])
+        starts = [*(bar[0] for bar in bars), drawing.span]
+        for (start, end, label, kind, problem), following in zip(bars, starts[1:], strict=True):
+            times = start, drawing.span if end is None else end, following
+            drawing.draw_bar(lane, times, label, kind, problem)
 
 
 def _draw_request_and_reply(drawing: SpaceTimeCanvas, call: TimelineCall) -> None:
@@ -239,25 +241,23 @@ def _draw_request_and_reply(drawing: SpaceTimeCanvas, call: TimelineCall) -> Non
 
 def _draw_messages(drawing: SpaceTimeCanvas, timeline: Timeline) -> None:
     labeled: dict[tuple[str, str, float], None] = {}  # a message to several servers has one label
+    leaderships = defaultdict[str, IntervalSet](IntervalSet)  # by server
+    for term in timeline.leader_terms:
+        leaderships[term.server].add(term.start, math.inf if term.end is None else term.end)
+
     for message in timeline.messages:
         label, label_key = message.label, (message.sender, message.label, message.sent)
         if message.arrived is not None:
             label = "" if label_key in labeled else label
             labeled[label_key] = None
-        is_leader = any(_is_sent_by_leader(term, message) for term in timeline.leader_terms)
         drawing.draw_arrow(
             (message.sender, message.sent),
             (message.receiver, message.arrived),
             label,
-            "leader" if is_leader else "follower",
+            "leader" if message.sent in leaderships[message.sender] else "follower",
             is_reply=message.is_reply,
             is_in_flight=message.is_in_flight,
         )
-
-
-def _is_sent_by_leader(leadership: LeaderTerm, message: TimelineMessage) -> bool:
-    end = message.sent if leadership.end is None else leadership.end
-    return leadership.server == message.sender and leadership.start <= message.sent <= end
 
 
 def _build_alt_text(title: str, timeline: Timeline) -> str:

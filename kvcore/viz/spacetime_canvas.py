@@ -5,13 +5,14 @@ nearest free spot. In a crowded diagram, a label without such a spot appears onl
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from enum import IntEnum
 from itertools import groupby, pairwise
 from typing import TypeAlias
 
 from msgspec import Struct
 
+from kvcore.viz.intervals import IntervalSet
 from kvcore.viz.scale import round_step
 from kvcore.viz.svg import WIDTH, Canvas, Labels
 from kvcore.viz.text_width import shortened, width
@@ -47,31 +48,28 @@ class SpaceTimeCanvas(Struct):
 
     canvas: Canvas
     heights: dict[str, float]
-    clients: tuple[str, ...]
+    clients: frozenset[str]
     left: float
+    bottom: float  # the y coordinate of the time axis
     span: float
     labels: Labels
     queued: list[tuple[_Rank, Sequence[Point], str, str]] = []  # with anchors, text and style
-    barriers: list[tuple[float, float, float]] = []  # each partition line: left, right and y
+    barriers: dict[float, IntervalSet] = {}  # the x coordinates of partition lines, by y
     losses: dict[float, list[tuple[str, Point]]] = {}  # labels and crosses, by the sender's y
 
     @staticmethod
-    def create(lanes: Sequence[str], clients: Sequence[str], span: float) -> "SpaceTimeCanvas":
+    def create(lanes: Sequence[str], clients: Collection[str], span: float) -> "SpaceTimeCanvas":
         """Create an empty diagram and position its lanes."""
         canvas = Canvas()
         left = max([_LEFT, *(24 + width(lane, "bold") for lane in lanes)])
         heights = {lane: float(_TOP + row * _LANE) for row, lane in enumerate(lanes)}
         labels = Labels(canvas, left, WIDTH - 6)
-        return SpaceTimeCanvas(canvas, heights, tuple(clients), left, span, labels)
+        bottom = max(heights.values()) + _AXIS_GAP
+        return SpaceTimeCanvas(canvas, heights, frozenset(clients), left, bottom, span, labels)
 
     def x(self, moment: float) -> float:
         """Return the x coordinate of a time in ms."""
         return round(self.left + 8 + (_RIGHT - self.left - 16) * moment / self.span, 1)
-
-    @property
-    def bottom(self) -> float:
-        """The y coordinate of the time axis."""
-        return max(self.heights.values()) + _AXIS_GAP
 
     def draw_frame(self) -> None:
         """Draw the labeled lanes and the time axis."""
@@ -98,7 +96,7 @@ class SpaceTimeCanvas(Struct):
     ) -> None:
         """Shade an interval of some lanes, with a double line between sides of a partition."""
         canvas = self.canvas
-        covered = [lane for lane in self.heights if lane in lanes]
+        covered = sorted(self.heights.keys() & lanes, key=self.heights.__getitem__)
         top, foot = self.heights[covered[0]] - 24, self.heights[covered[-1]] + 24
         left, right = self.x(start), self.x(end)
         canvas.rect(left, top, right - left, foot - top, "boxed")
@@ -106,7 +104,7 @@ class SpaceTimeCanvas(Struct):
         for upper, lower in pairwise(covered):
             if _find_side(sides, upper) != _find_side(sides, lower):
                 y = (self.heights[upper] + self.heights[lower]) / 2
-                self.barriers.append((left, right, y))
+                self.barriers.setdefault(y, IntervalSet()).add(left, right)
                 canvas.line(left, y - 2, right, y - 2, "lost-edge", stroke_width="2.5")
                 canvas.line(left, y + 2, right, y + 2, "lost-edge", stroke_width="2.5")
                 baselines = [y + 16, y - 8, *baselines]
@@ -196,7 +194,7 @@ class SpaceTimeCanvas(Struct):
                 left + visible / 2, y + 4, label, f"small bold {color}", text_anchor="middle"
             )
             label = ""
-        offsets = (25, 39, -17) if y == max(self.heights.values()) else (-17, -31, 25)
+        offsets = (25, 39, -17) if y + _AXIS_GAP == self.bottom else (-17, -31, 25)
         anchors = [(left - _LABEL_GAPS[0], y + offset) for offset in offsets]
         if problem:
             text = f"{label}: {problem}" if label else problem
@@ -231,9 +229,7 @@ class SpaceTimeCanvas(Struct):
     def _draw_lost(self, start: Point, last_y: float, label: str, style: str) -> None:
         """Draw a line that ends in × at the first partition line, or else at `last_y`."""
         x, (top, foot) = start[0] + 14, sorted((start[1], last_y))
-        crossed = [
-            y for left, right, y in self.barriers if left <= start[0] <= right and top < y < foot
-        ]
+        crossed = [y for y, xs in self.barriers.items() if top < y < foot and start[0] in xs]
         y = min(crossed, key=lambda y: abs(y - start[1]), default=last_y)
         self.canvas.line(*start, x, y, f"lost-edge {style}".rstrip(), stroke_width="2")
         self._draw_cross(x, y)

@@ -4,11 +4,12 @@ Diagrams are at most 720 units wide, with a font size of at least 11.
 """
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 
 from msgspec import Struct
 
+from kvcore.viz.intervals import IntervalSet
 from kvcore.viz.palette import stylesheet
 from kvcore.viz.text_width import width
 
@@ -85,7 +86,7 @@ class Labels(Struct):
     canvas: Canvas
     left: float
     right: float
-    occupied: list[tuple[float, float, float]] = []  # left, right, base
+    occupied: dict[float, IntervalSet] = {}  # x coordinates, by baseline
 
     def place(
         self,
@@ -102,7 +103,7 @@ class Labels(Struct):
         """
         text_width = width(text, style)
         x = round(max(self.left, min(x, self.right - text_width)), 1)
-        base = next((y for y in baselines if self._is_free(x, x + text_width, y)), None)
+        base = next((y for y in baselines if _is_free(x, x + text_width, y, self.occupied)), None)
         if base is None:
             if not required:
                 return
@@ -119,10 +120,16 @@ class Labels(Struct):
         """
         length = width(text, style)
         inside = [(max(self.left, min(x, self.right - length)), round(y, 1)) for x, y in spots]
-        free = [(x, y) for x, y in inside if self._is_free(x, x + length, y)]
+        # A crowded diagram has thousands of shapes, so select the nearby ones once for all spots.
+        xs, ys, reach = [x for x, _ in inside], [y for _, y in inside], _LINE_HEIGHT + 1
+        area = min(xs) - reach, min(ys) - reach, max(xs) + length + reach, max(ys) + reach
+        occupied = {y: spans for y, spans in self.occupied.items() if area[1] <= y <= area[3]}
+        segments = {segment for segment in self.canvas.segments if _crosses(segment, area)}
+
+        free = [(x, y) for x, y in inside if _is_free(x, x + length, y, occupied)]
         for x, y in free:
             box = (x - 4, y - 12, x + length + 4, y + 5)
-            if not any(_crosses(segment, box) for segment in self.canvas.segments):
+            if not any(_crosses(segment, box) for segment in segments):
                 self.place(x, [y], text, style)
                 return
         if free and may_cover:
@@ -132,19 +139,20 @@ class Labels(Struct):
 
     def block(self, left: float, right: float, base: float) -> None:
         """Reserve a span of a baseline so that no label is placed there."""
-        self.occupied.append((left, right, base))
+        self.occupied.setdefault(base, IntervalSet()).add(left, right + 4)
 
-    def _is_free(self, left: float, right: float, base: float) -> bool:
-        return not any(
-            left < other_right + 4 and right + 4 > other_left and abs(base - other) < _LINE_HEIGHT
-            for other_left, other_right, other in self.occupied
-        )
+
+def _is_free(left: float, right: float, base: float, occupied: Mapping[float, IntervalSet]) -> bool:
+    return not any(
+        abs(base - other) < _LINE_HEIGHT and spans.overlaps(left, right + 4)
+        for other, spans in occupied.items()
+    )
 
 
 def _crosses(segment: Sequence[float], box: Sequence[float]) -> bool:
     (x1, y1, x2, y2), (left, top, right, bottom) = segment, box
-    if max(x1, x2) < left or min(x1, x2) > right or max(y1, y2) < top or min(y1, y2) > bottom:
-        return False
+    if x1 < left > x2 or x1 > right < x2 or y1 < top > y2 or y1 > bottom < y2:
+        return False  # both ends are beyond the same side
     corners = ((left, top), (right, top), (left, bottom), (right, bottom))
     sides = [(x2 - x1) * (y - y1) - (y2 - y1) * (x - x1) for x, y in corners]
     return min(sides) <= 0 <= max(sides)

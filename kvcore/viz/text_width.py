@@ -4,6 +4,8 @@ The table holds character widths for DejaVu Sans. It is wider than most fonts, s
 here also fits in the reader's font. Unknown characters count as wide.
 """
 
+from bisect import bisect_right
+
 _ADVANCE = {
     **dict.fromkeys("'ijlIJ", 0.29),
     **dict.fromkeys(" ,.·/:;\\|f", 0.35),
@@ -36,10 +38,9 @@ def shortened(text: str, max_width: float, style: str = "") -> str:
     """Truncate `text` with an ellipsis to fit `max_width`."""
     if width(text, style) <= max_width:
         return text
-    prefix = text
-    while len(prefix) > 1 and width(prefix + "…", style) > max_width:
-        prefix = prefix[:-1]
-    return prefix.rstrip() + "…"
+    lengths = range(2, len(text))
+    extra = bisect_right(lengths, max_width, key=lambda end: width(text[:end] + "…", style))
+    return text[: 1 + extra].rstrip() + "…"
 
 
 def lines(text: str, max_width: float, style: str = "") -> list[str]:

@@ -70,11 +70,16 @@ def partition_run():
     simulation.close()
 
 
+def collect_since(cluster, start):
+    simulation = cluster.simulation
+    return collect_timeline(simulation, "b", start, simulation.now, list(simulation.records))
+
+
 @pytest.fixture(scope="module")
 def timeline(partition_run):
     cluster = partition_run.cluster
     start = cluster.to_timestamp(partition_run.since)
-    return collect_timeline(cluster.simulation, "b", start, cluster.simulation.now)
+    return collect_since(cluster, start)
 
 
 def test_timeline_has_partition_leaders_and_write_outcomes(partition_run, timeline):
@@ -241,7 +246,7 @@ def test_timeline_shows_read_index_round_but_not_heartbeats():
         await kv.get("a")
         await asyncio.sleep(0.5)
         leader = await cluster.leader("b")
-        return leader, collect_timeline(cluster.simulation, "b", began, cluster.simulation.now)
+        return leader, collect_since(cluster, began)
 
     leader, timeline = run_isolated(script, seed=1, servers=3)
     others = sorted({"n1", "n2", "n3"} - {leader})
