@@ -24,7 +24,10 @@ class CommittedBucket:
     def apply(self, record: Trace, log: Mapping[int, int]) -> dict[str, Field]:
         """Apply an `effect` record on top of its server's `log`, which holds terms by index."""
         index, changed = read_int(record.fields, "index"), {}
-        if record.server != self._server or index in self.effects:
+        # As long as no report has been contradicted or undone, all servers share one history.
+        is_shared = len(self._reported) == len(self.effects)
+        is_next = is_shared and index > next(reversed(self.effects), 0)
+        if not is_next and (record.server != self._server or index in self.effects):
             # A server that has installed a snapshot lacks the entries before it.
             own = (
                 self._reported.get((i, log.get(i, 0)), self.effects.get(i)) for i in range(index)

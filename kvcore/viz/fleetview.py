@@ -9,6 +9,8 @@ stages of a rollout form a staircase, and a rollback is a vertical edge.
 """
 
 import math
+from bisect import bisect_right
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TypeAlias
 
@@ -152,9 +154,9 @@ def _draw_run(
         canvas.rect(left, y, box_width, box_height, "line-edge")
     label = f"v{run.version}"
     label_width = width(label, "small bold") + 6
-    for x in rules:  # move the label past the events' lines
-        if left < x < left + label_width:
-            left = x
+    for index in range(bisect_right(rules, left), bisect_right(rules, right)):
+        if rules[index] < left + label_width:  # move the label past this event's line
+            left = rules[index]
     if left + label_width <= right:
         canvas.text(left + 4, y + 11, label, "small bold" + ("" if style == "boxed" else " ground"))
 
@@ -248,7 +250,7 @@ def _build_alt_text(title: str, runs: Runs, until: float) -> str:
     ends = [
         f"v{history[-1].version}" if history[-1].version else "nothing" for history in runs.values()
     ]
-    last = ", ".join(f"{kind} {ends.count(kind)}" for kind in dict.fromkeys(ends))
+    last = ", ".join(f"{kind} {count}" for kind, count in Counter(ends).items())
     return (
         f"{title}. {len(runs)} services in {until:.0f} s. Peak service counts: {version_peaks}; "
         f"unhealthy {peaks.get('unhealthy', 0)}. Final counts: {last}."

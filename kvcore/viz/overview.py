@@ -130,7 +130,8 @@ def _draw_disk(canvas: Canvas, y: float, log: ServerLog, committed: set[LogEntry
     canvas.path(body, "ink-edge", stroke_width="1.4")
     canvas.path(f"M{left} {top}A{arc} 0 0 0 {right} {top}", "ink-edge", stroke_width="1.4")
 
-    boxes = [(e.text, e in log.uncommitted) for e in _list_writes(log)]
+    uncommitted = set(log.uncommitted)
+    boxes = [(entry.text, entry in uncommitted) for entry in _list_writes(log)]
     if behind := sum(entry.index > log.commit for entry in committed.difference(log.entries)):
         noun = "write" if behind == 1 else "writes"
         boxes.append((f"{behind} {noun} missing", False))
@@ -159,8 +160,9 @@ def _list_writes(log: ServerLog) -> list[LogEntry]:
 def _describe_writes(log: ServerLog) -> str:
     if log.role == "unknown":
         return "not visible to clients"
+    uncommitted = set(log.uncommitted)
     writes = [
-        f"{entry.text} (not committed)" if entry in log.uncommitted else entry.text
+        f"{entry.text} (not committed)" if entry in uncommitted else entry.text
         for entry in _list_writes(log)
     ]
     if log.compacted:

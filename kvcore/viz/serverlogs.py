@@ -76,7 +76,7 @@ class _Replica(FrozenStruct):
     log: ServerLog
     state: str
     missing: range  # entries beyond its end that another server has committed
-    conflicts: tuple[int, ...]  # indexes at which the leader has another term
+    conflicts: frozenset[int]  # indexes at which the leader has another term
     pointers: Pointers | None
 
     @property
@@ -216,7 +216,7 @@ def _compare(logs: Sequence[ServerLog], pointers: Sequence[Pointers]) -> list[_R
             log,
             describe_server(log, logs),
             range(0) if log.role == "no replica" else range(log.last_index + 1, commit + 1),
-            tuple(e.index for e in log.entries if terms.get(e.index, e.term) != e.term),
+            frozenset(e.index for e in log.entries if terms.get(e.index, e.term) != e.term),
             progress.get(log.name),
         )
         for log in logs
@@ -289,7 +289,7 @@ def _plan_grid(replicas: Sequence[_Replica], first: int, name_width: float) -> _
     wanted = [
         last,
         *(log.truncated[-1].index for log in logs if log.truncated),
-        *(index for replica in replicas for index in replica.conflicts[:1]),
+        *(min(replica.conflicts) for replica in replicas if replica.conflicts),
         *(log.last_index for log in logs),
         *(log.compacted + 1 for log in logs),
         *nexts,
@@ -412,7 +412,7 @@ class _Row(FrozenStruct):
             self.canvas.text(left, y + 3, "not on disk", "small bold unknown")
             y += _CAPTION_ROW
         if conflicts := self.replica.conflicts:
-            self._draw_fault(conflicts[0], y, "conflicts with leader")
+            self._draw_fault(min(conflicts), y, "conflicts with leader")
             y += _CAPTION_ROW
         if pointers:
             for index, label in ((pointers.match, "● match"), (pointers.next, "↑ next")):
@@ -482,7 +482,9 @@ def _build_alt_text(title: str, replicas: Sequence[_Replica]) -> str:
         facts += [log.vote] if log.vote else []
         facts += [f"{_format_range(indexes)} {cause}" for indexes, cause in replica.gaps]
         facts += [f"{_format_range(log.unsynced)} not on disk"] if log.unsynced else []
-        facts += [f"#{index} conflicts with the leader" for index in replica.conflicts[:1]]
+        facts += (
+            [f"#{min(replica.conflicts)} conflicts with the leader"] if replica.conflicts else []
+        )
         if log.truncated:
             removed = ", ".join(f"{entry.index} of term {entry.term}" for entry in log.truncated)
             suffix = _AFTER_COMMIT if log.has_undone_commit else ""

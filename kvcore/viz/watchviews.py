@@ -5,6 +5,8 @@ Each revision is marked "initial" (in the initial data), "live", "again" (a dupl
 end of the initial data. Without it, what precedes the first received revision is "unknown".
 """
 
+import math
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from kvcore.nats.subject import matches
@@ -54,40 +56,37 @@ class WatchView(FrozenStruct):
 
     def state(self, entry: StripEntry) -> str:
         """Classify how the watcher received an entry, such as "live" or "skipped"."""
-        if entry.key and not matches(self.pattern, entry.key):
-            return "other key"
-        count = self.received.count(entry.revision)
-        if count == 0 and not entry.key and self.pattern != ">":
-            return "removed"
-        if count > 1:
-            return "again"
-        if count == 0 and self.initial is not None:
-            return "before" if entry.revision < self.initial else "skipped"
-        if count == 0:
-            has_begun = any(revision and revision < entry.revision for revision in self.received)
-            return "skipped" if has_begun else "unknown"
-        return "initial" if self._find_position(entry.revision) < self._marker_position else "live"
+        return self.classify([entry])[0]
 
-    def _find_position(self, revision: int) -> int:
-        return self.received.index(revision)
+    def classify(self, entries: Iterable[StripEntry]) -> list[str]:
+        """Return the `state` of each entry."""
+        counts, initial_data, initial = Counter(self.received), self._initial_data, self.initial
+        lowest = min(filter(None, self.received), default=math.inf)
+
+        def find_state(entry: StripEntry) -> str:
+            if entry.key and not matches(self.pattern, entry.key):
+                return "other key"
+            if counts[entry.revision] > 1:
+                return "again"
+            if counts[entry.revision]:
+                return "initial" if entry.revision in initial_data else "live"
+            if not entry.key and self.pattern != ">":
+                return "removed"
+            if initial is not None:
+                return "before" if entry.revision < initial else "skipped"
+            return "skipped" if lowest < entry.revision else "unknown"
+
+        return list(map(find_state, entries))
 
     @property
-    def _marker_position(self) -> int:
-        return self.received.index(None) if None in self.received else -1
+    def _initial_data(self) -> set[int]:
+        end = self.received.index(None) if None in self.received else 0
+        return set(filter(None, self.received[:end]))
 
     @property
     def initial(self) -> int | None:
         """The last revision of the initial data: 0 if empty, None without an end marker."""
-        if None not in self.received:
-            return None
-        return max(
-            (
-                revision
-                for revision in self.received[: self._marker_position]
-                if revision is not None
-            ),
-            default=0,
-        )
+        return max(self._initial_data, default=0) if None in self.received else None
 
 
 def watch_views(
@@ -120,10 +119,11 @@ def watch_views(
     for row, view in enumerate(views):
         _draw_row(canvas, _TOP + _HEAD + 10 + row * _ROW, pitch, entries, view)
     bottom = _TOP + _HEAD + 10 + len(views) * _ROW
-    if columns := [n for n, entry in enumerate(entries) if entry.revision in disconnected]:
+    offline = set(disconnected)
+    if columns := {n for n, entry in enumerate(entries) if entry.revision in offline}:
         _draw_disconnection(canvas, bottom, pitch, columns)
         bottom += 26
-    used = list(dict.fromkeys(view.state(entry) for view in views for entry in entries))
+    used = list(dict.fromkeys(state for view in views for state in view.classify(entries)))
     height = _draw_legend(canvas, bottom + 14, used, views)
     description = alt or _build_alt_text(title, entries, views, disconnected)
     return Picture(
@@ -158,9 +158,10 @@ def _draw_row(
 ) -> None:
     canvas.text(_LEFT, y + 18, fit(view.name, _NAME_WIDTH - 6, 7.4), "small bold client")
     canvas.line(_LEFT + _NAME_WIDTH, y + 30, WIDTH - 8, y + 30, "fill-edge")
-    bar = None if view.initial is None else _to_x(0, pitch) - 5
-    for column, entry in enumerate(log):
-        x, state = _to_x(column, pitch), view.state(entry)
+    initial = view.initial
+    bar = None if initial is None else _to_x(0, pitch) - 5
+    for column, (entry, state) in enumerate(zip(log, view.classify(log), strict=True)):
+        x = _to_x(column, pitch)
         sign, ink = _SYMBOLS[state]
         label = f"{sign} {state}" if pitch >= _MIN_LABEL_PITCH and state != "other key" else sign
         if state == "skipped":
@@ -171,18 +172,18 @@ def _draw_row(
         else:
             style = "small follower" if ink == "follower" else f"small bold {ink}"
             canvas.text(x + 5, y + 18, label, style)
-        if view.initial is not None and entry.revision <= view.initial:
+        if initial is not None and entry.revision <= initial:
             bar = _to_x(column + 1, pitch) - (5 if pitch >= _MIN_LABEL_PITCH else 3)
     if bar is not None:
         canvas.line(bar, y + 2, bar, y + 27, "ink-edge", stroke_width="4")
 
 
-def _draw_disconnection(canvas: Canvas, y: float, pitch: float, columns: Sequence[int]) -> None:
-    for column in columns:
+def _draw_disconnection(canvas: Canvas, y: float, pitch: float, columns: set[int]) -> None:
+    for column in sorted(columns):
         left = _to_x(column, pitch)
         length = pitch if column + 1 in columns else _measure_box(pitch)
         canvas.line(left, y, left + length, y, "lost-edge", stroke_width="4")
-    x = min(_to_x(columns[0], pitch), WIDTH - 8 - text_width(_DISCONNECTED, "small bold"))
+    x = min(_to_x(min(columns), pitch), WIDTH - 8 - text_width(_DISCONNECTED, "small bold"))
     canvas.text(x, y + 16, _DISCONNECTED, "small bold lost")
 
 
@@ -214,7 +215,7 @@ def _build_alt_text(
             )
             or "nothing"
         )
-        skipped = sum(view.state(entry) == "skipped" for entry in log)
+        skipped = view.classify(log).count("skipped")
         summaries.append(
             f"{view.name} received {received}" + (f" and skipped {skipped}" if skipped else "")
         )
@@ -226,10 +227,8 @@ def _build_alt_text(
 
 def _build_table(log: Sequence[StripEntry], views: Sequence[WatchView]) -> Table:
     rows = []
-    for entry in log:
+    for entry, *states in zip(log, *(view.classify(log) for view in views), strict=True):
         value = entry.value if entry.operation == "put" else f"({entry.operation})"
         status = "removed" if entry.state == "removed" else "stored"
-        rows.append(
-            (f"{entry.revision}", entry.key, value, status, *(view.state(entry) for view in views))
-        )
+        rows.append((f"{entry.revision}", entry.key, value, status, *states))
     return Table(("revision", "key", "value", "state", *(view.name for view in views)), tuple(rows))

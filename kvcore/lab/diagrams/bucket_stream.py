@@ -2,6 +2,7 @@
 
 import math
 from base64 import b64decode
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
@@ -22,6 +23,7 @@ from kvcore.lab.diagrams.servers import require_cluster
 from kvcore.nats.subject import matches
 from kvcore.node.node import Node
 from kvcore.sim.hosts.views import find_leader
+from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, log_strip
 
@@ -80,12 +82,12 @@ async def stream(
     query = partial(_fetch_all, bucket, consumer, sizes=sizes, usage=usage)
     entries, stream_info, info = await ask_leader(cluster, bucket, query)
     stored = [entry for entry in entries if entry.state != "removed"]
-    writes, now = _find_writes(cluster, bucket, stream_info), cluster.time()
+    past, now = _index_writes(_find_writes(cluster, bucket, stream_info), stored), cluster.time()
     deliveries = _classify_deliveries(cluster, bucket, info, stored) if info else {}
     for position, entry in enumerate(entries):
         if entry.state == "removed":
             gone = known.get(entry.revision, entry)
-            cause = gone.reason or _infer_reason(gone, stored, writes, stream_info, reason, now=now)
+            cause = gone.reason or _infer_reason(gone, past, stream_info, reason, now=now)
             entries[position] = replace(gone, state="removed", reason=cause, delivery="")
         else:
             entries[position] = replace(entry, delivery=deliveries.get(entry.revision, ""))
@@ -121,25 +123,39 @@ def _find_writes(cluster: BaseCluster, bucket: str, info: StreamInfo) -> dict[in
     return {revision: row for revision, row in writes.items() if row.start >= created}
 
 
+class _PastWrites(FrozenStruct):
+    """A stream's known writes. One can have removed a message, and then been removed itself."""
+
+    recorded: Mapping[int, OperationRow]  # by revision
+    revisions: Mapping[str, list[int]]  # by key, ascending
+    last_purges: Mapping[str, int]  # by key
+    oldest_stored: float
+
+
+def _index_writes(writes: Mapping[int, OperationRow], stored: Sequence[StripEntry]) -> _PastWrites:
+    operations = {(row.key, revision): row.op for revision, row in writes.items()}
+    operations |= {(entry.key, entry.revision): entry.operation for entry in stored}
+    revisions: dict[str, list[int]] = {}
+    last_purges = {}
+    for (key, revision), operation in sorted(operations.items()):
+        revisions.setdefault(key, []).append(revision)
+        if operation == "purge":
+            last_purges[key] = revision
+    return _PastWrites(writes, revisions, last_purges, stored[0].revision if stored else math.inf)
+
+
 def _infer_reason(
-    gone: StripEntry,
-    stored: Sequence[StripEntry],
-    writes: Mapping[int, OperationRow],
-    info: StreamInfo,
-    expected: str,
-    *,
-    now: float,
+    gone: StripEntry, past: _PastWrites, info: StreamInfo, expected: str, *, now: float
 ) -> str:
     """Name the cause of a message's removal, or return "" unless exactly one is possible."""
-    config, write = info.config, writes.get(gone.revision)
+    config, write = info.config, past.recorded.get(gone.revision)
     key = gone.key or (write.key if write and expected else "")
     if not key:
         return ""
-    # A later message can have removed this one, and then have been removed itself.
-    operations = {revision: row.op for revision, row in writes.items() if row.key == key}
-    operations |= {entry.revision: entry.operation for entry in stored if entry.key == key}
-    successors = [op for revision, op in operations.items() if revision > gone.revision]
-    was_oldest = all(entry.revision > gone.revision for entry in stored)
+    revisions = past.revisions.get(key, [])
+    successors = len(revisions) - bisect_right(revisions, gone.revision)
+    was_purged = gone.revision < past.last_purges.get(key, 0)
+    was_oldest = gone.revision < past.oldest_stored
     is_limited = max(config.max_bytes or 0, config.max_msgs or 0) > 0
     age = now - write.start if write else math.inf
     # Such a write can have its own TTL, of at least one second.
@@ -147,8 +163,8 @@ def _infer_reason(
     synonyms = _SYNONYMS | {f"history {config.max_msgs_per_subject}": "history limit"}
     expected_cause = synonyms.get(expected, expected)
     causes = {
-        "purged": "purge" in successors or expected_cause == "purged",  # as by purge_stream
-        "history limit": 0 < config.max_msgs_per_subject <= len(successors),
+        "purged": was_purged or expected_cause == "purged",  # as by purge_stream
+        "history limit": 0 < config.max_msgs_per_subject <= successors,
         "evicted": was_oldest and is_limited and config.discard == "old",
         "expired": was_oldest and 0 < (config.max_age or 0) <= age,
         "by retention": config.retention != "limits",
