@@ -139,6 +139,12 @@ def test_unknown_encoding_is_rejected_before_the_body_arrives(encoding):
     assert "encoding" in read([(100).to_bytes(4) + bytes([encoding])])[1]
 
 
+def test_query_names_at_most_one_page_of_streams():
+    page = ("a",) * limits.MAX_INFOS_PER_PAGE
+    assert read([encode_frame(StreamsQuery(1, page))])[1] == ""
+    assert "length <= 256" in read([encode_frame(StreamsQuery(1, (*page, "a")))])[1]
+
+
 def test_frame_size_limit_is_exact():
     def encode(size):
         return encode_routed(RoutedMessage("a", "a", "", None, bytes(size)))

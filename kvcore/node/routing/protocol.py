@@ -126,7 +126,7 @@ class StreamsQuery(PackedStruct, tag=4):
     """Requests the state of the named streams that a peer leads or, without names, its usage."""
 
     number: Uint64
-    names: tuple[str, ...]
+    names: Annotated[tuple[str, ...], Meta(max_length=limits.MAX_INFOS_PER_PAGE)]
 
 
 class StreamsReply(FrozenStruct, tag="streams"):
