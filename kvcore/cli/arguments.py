@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 import typer
 
@@ -18,6 +18,7 @@ from kvcore.nats.display import redact_credentials
 
 # typer doesn't export this class, and only its older versions take it from click.
 UsageError: Any = typer.BadParameter.__base__
+_PathArgument = TypeVar("_PathArgument", bound=Path | str | None)
 _PART = r"[-/_=a-zA-Z0-9]+"
 
 
@@ -57,11 +58,11 @@ def read_duration(text: str) -> Nanos:
     return duration
 
 
-def check_path(path: Path | None) -> Path | None:
+def check_path(path: _PathArgument) -> _PathArgument:
     """Reject a loop of symbolic links or an unknown ~user, for which pathlib raises no OSError."""
     try:
         if path is not None:
-            path.expanduser().resolve()
+            Path(path).expanduser().resolve()
     except RuntimeError as error:
         raise typer.BadParameter(f"{path}: {error}") from error
     return path
