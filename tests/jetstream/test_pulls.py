@@ -134,8 +134,10 @@ def test_message_over_max_bytes_ends_pull(api):
     assert summarize(api.pull()) == ["a"]
 
 
-def test_enforces_max_waiting(api):
-    api.durable("few", max_waiting=1)
+@pytest.mark.parametrize(("max_waiting", "server_limit"), [(1, 100), (100, 1)])
+def test_enforces_max_waiting(api, monkeypatch, max_waiting, server_limit):
+    monkeypatch.setattr("kvcore.limits.MAX_WAITING_PULLS", server_limit)
+    api.durable("few", max_waiting=max_waiting)
     assert api.pull("few", body={"batch": 1}) == []
     assert summarize(api.pull("few", body={"batch": 1})) == ["409 Exceeded MaxWaiting"]
 

@@ -11,7 +11,6 @@ not supported.
 """
 
 from collections.abc import Iterable, Mapping
-from itertools import combinations
 from typing import cast
 
 from kvcore import limits
@@ -120,7 +119,7 @@ def _check_filters(kind: str, label: str, document: JsonObject) -> None:
     for pair in pairs:
         _check_pair(f"{kind} transform", pair, source_code, target_code)
     filters = [pair.get("src") or ">" for pair in pairs]
-    if any(subjects.overlaps(first, second) for first, second in combinations(filters, 2)):
+    if subjects.list_overlapping(filters):
         raise ConfigError(ApiError(400, overlap_code, overlap))
 
 
