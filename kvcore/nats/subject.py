@@ -205,15 +205,6 @@ def bounds(pattern: str) -> tuple[str, str | None]:
     return prefix, f"{prefix[:-1]}{_AFTER_DOT}" if prefix else None
 
 
-def ranges(filters: Sequence[str]) -> list[tuple[str, str | None]]:
-    """Return the sorted `bounds` of the wildcard filters, omitting nested ranges."""
-    disjoint: list[tuple[str, str | None]] = []
-    for start, end in sorted({bounds(pattern) for pattern in filters if not is_literal(pattern)}):
-        if not disjoint or not start.startswith(disjoint[-1][0]):
-            disjoint.append((start, end))
-    return disjoint
-
-
 def matches_whole_range(pattern: str) -> bool:
     """Return whether a pattern matches all subjects in its `bounds`: `>` or `prefix.>`."""
     return pattern == ">" or bool(_literal_prefix(pattern))
@@ -239,7 +230,10 @@ def _compile_pattern(pattern: str) -> Matcher:
     if prefix:
         return lambda subject: subject.startswith(prefix)
     pattern_tokens = pattern.split(".")
-    return lambda subject: _matches_tokens(pattern_tokens, subject.split("."))
+
+    # Most subjects lack the last literal token, and a substring test is faster than a split.
+    text = pattern.partition(">")[0].rstrip(".*").rpartition(".")[2]
+    return lambda subject: text in subject and _matches_tokens(pattern_tokens, subject.split("."))
 
 
 def _compile_by_shape(patterns: Sequence[str]) -> list[Matcher]:
@@ -300,7 +294,7 @@ def _compile_filters(filters: Sequence[str]) -> Matcher:
     def matches(subject: str) -> bool:
         if subject in literals:
             return True
-        end = subject.find(".", 0, longest) + 1
+        end = subject.find(".", 0, longest) + 1 if prefixes else 0
         while end:
             if subject[:end] in prefixes:
                 return True

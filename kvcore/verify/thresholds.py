@@ -58,7 +58,9 @@ SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     "jetstream.consumer.registry._SLACK_COUNT": (0,),
     "jetstream.consumer.shared_search._FEW_SUBJECTS_COUNT": (0, 3),
     "jetstream.stream.expiry._SLACK_COUNT": (0,),
+    "jetstream.stream.messages._SEEK_COST": (1,),
     "jetstream.stream.messages._SUBJECT_SCAN_RATIO": (0, 1),
+    "jetstream.stream.skip_scan.MIN_GROUP_SUBJECTS": (1, 2),
 }
 
 # A name seeds its draws. A renamed threshold uses its first name, so that each seed keeps its run.
