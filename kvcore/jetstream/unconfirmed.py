@@ -33,7 +33,7 @@ class Change(PackedStruct):
         return {name for peers in self.placements for name in peers}
 
     def may_be_majority(self, servers: Collection[str]) -> bool:
-        """Return whether these of its `servers` may be a majority of a deleted stream's voters."""
+        """Return whether these servers may be a majority of voters that include a placement."""
         return any(len(servers) > len(set(peers) - set(servers)) for peers in self.placements)
 
 

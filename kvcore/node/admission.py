@@ -10,7 +10,7 @@ must also count the commands that are proposed but not yet applied.
 """
 
 from collections.abc import Iterator
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 from kvcore import limits
 from kvcore.jetstream import errors
@@ -29,6 +29,8 @@ from kvcore.node.consensus.meta_log import MetaLog
 from kvcore.node.replies import ApiReplies
 from kvcore.structs import FrozenStruct
 
+_Configuration: TypeAlias = CreateStream | UpdateStream
+
 
 class ChangeTracker(Protocol):
     """Tracks unconfirmed changes on the meta leader; implemented by `Confirmations`."""
@@ -36,12 +38,12 @@ class ChangeTracker(Protocol):
     def list_changes(self) -> list[Change]:
         """Return the changes that this leader has not confirmed."""
 
-    def list_awaited_servers(self, change: Change) -> set[str]:
-        """Return the servers whose replies could confirm a change."""
+    def explain(self, change: Change) -> ApiError:
+        """Return the error for a request that needs what a change frees."""
 
 
 class _Request(FrozenStruct):
-    command: CreateStream | UpdateStream
+    command: _Configuration
     config: StreamConfig
     expires_at: Nanos
 
@@ -64,33 +66,41 @@ class Admission:
         self._api = api
         self._view = view
         self._confirmations = confirmations
-        self._proposed: dict[int, _Request] = {}  # by log index, until they are applied
-        self._waiting: list[tuple[_Request, int]] = []  # with the index of the awaited change
+        self._parsed: dict[bytes, StreamConfig] = {}  # the valid proposals, by their JSON
+        self._waiting: list[tuple[_Request, int]] = []  # with the log index that each awaits
         self._waiting_bytes = 0
+        self._has_backlog = False
 
     def submit(self, command: MetaCommand) -> None:
         """Propose a command now or later, or reject it."""
-        if isinstance(command, CreateStream | UpdateStream) and (config := _parse_config(command)):
+        if isinstance(command, _Configuration) and (config := _parse_config(command)):
             self._admit(_Request(command, config, self._clock.now + limits.NAME_REUSE_WAIT_NS))
         else:
             self._meta.propose(command, self._view)
 
     def poll(self) -> None:
         """Propose or reject the waiting requests that need not wait any longer."""
+        applied = self._meta.group.applied
         unconfirmed = {change.index for change in self._list_changes()}
+        due_count = 0
         for request, index in self._take_waiting():
-            if index in unconfirmed and self._clock.now < request.expires_at:
-                self._add_waiting(request, index)
-            else:
+            is_held = index > applied or index in unconfirmed
+            is_due = not is_held or request.expires_at <= self._clock.now
+            due_count += is_due
+            if is_due and due_count <= limits.MAX_REQUESTS_PER_ITERATION:  # heartbeats must go out
                 self._admit(request)
+            else:
+                self._add_waiting(request, index)
+        self._has_backlog = due_count > limits.MAX_REQUESTS_PER_ITERATION
 
     def deadline(self) -> Nanos | None:
-        """Return when the oldest waiting request fails, or None."""
-        return self._waiting[0][0].expires_at if self._waiting else None
+        """Return when `poll` is next due, or None."""
+        if not self._waiting:
+            return None
+        return 0 if self._has_backlog else self._waiting[0][0].expires_at
 
     def step_down(self) -> None:
         """Reject the waiting requests."""
-        self._proposed.clear()
         for request, _ in self._take_waiting():
             self._reject(request, errors.SYSTEM_UNAVAILABLE)
 
@@ -104,8 +114,9 @@ class Admission:
 
     def _admit(self, request: _Request) -> None:
         group = self._meta.group
-        while self._proposed and (index := next(iter(self._proposed))) <= group.applied:
-            del self._proposed[index]
+        proposed = (each for each in group.proposals if isinstance(each, _Configuration))
+        texts = (each.config_json for each in proposed)
+        self._parsed = {text: self._parsed[text] for text in texts if text in self._parsed}
         assignment = self._meta.machine.streams.get(request.config.name)
         before = assignment.config if assignment is not None else None
 
@@ -114,14 +125,14 @@ class Admission:
         if change is None:
             if error := check_origin_retention(request.config, before, self._list_configs()):
                 self._reject(request, error)
-            elif index := self._meta.propose(request.command, self._view):
-                self._proposed[index] = request
+            else:
+                self._parsed[request.command.config_json] = request.config
+                self._meta.propose(request.command, self._view)
         elif self._clock.now < request.expires_at and not is_full:
-            self._add_waiting(request, change.index)
+            self._add_waiting(request, change.index or group.last_index)
             group.wake()
         elif change.index and self._confirmations is not None:
-            servers = sorted(self._confirmations.list_awaited_servers(change))
-            self._reject(request, errors.still_served(change.name, servers))
+            self._reject(request, self._confirmations.explain(change))
         else:
             self._reject(request, errors.SYSTEM_UNAVAILABLE)
 
@@ -143,18 +154,19 @@ class Admission:
 
     def _list_proposed_changes(self, name: str) -> list[Change]:
         """Return what proposed deletions, and edits of other streams, may free. The index is 0."""
-        edits = (each for each in self._proposed.values() if isinstance(each.command, UpdateStream))
-        names = {edit.config.name for edit in edits} - {name}
-        names |= {
-            each.name for each in self._meta.group.proposals if isinstance(each, DeleteStream)
-        }
+        names = set()
+        for command in self._meta.group.proposals:
+            if isinstance(command, DeleteStream):
+                names.add(command.name)
+            elif isinstance(command, UpdateStream) and command.config_json in self._parsed:
+                names |= {self._parsed[command.config_json].name} - {name}
         configs = (config for config in self._list_configs() if config.name in names)
         return [Change(0, each.name, subjects=each.subjects) for each in configs] if names else []
 
     def _list_configs(self) -> Iterator[StreamConfig]:
         """Yield the applied configurations and the proposed ones."""
         yield from (assignment.config for assignment in self._meta.machine.streams.values())
-        yield from (request.config for request in self._proposed.values())
+        yield from self._parsed.values()
 
     def _reject(self, request: _Request, error: ApiError) -> None:
         command = request.command
@@ -163,7 +175,7 @@ class Admission:
             self._replies.send(command.reply, self._api.reject(response_type, error))
 
 
-def _parse_config(command: CreateStream | UpdateStream) -> StreamConfig | None:
+def _parse_config(command: _Configuration) -> StreamConfig | None:
     try:
         return normalize_config(from_json(command.config_json))
     except ConfigError:

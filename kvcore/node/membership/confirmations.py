@@ -15,8 +15,10 @@ the change's effects in one batch. Its acknowledgment of the barrier is the proo
 """
 
 from kvcore import limits
+from kvcore.jetstream import errors
 from kvcore.jetstream.clocks import Clock
 from kvcore.jetstream.commands import Barrier, ForgetChange
+from kvcore.jetstream.errors import ApiError
 from kvcore.jetstream.stream.outcome import StreamAssignment
 from kvcore.jetstream.unconfirmed import Change
 from kvcore.limits import Nanos
@@ -59,13 +61,11 @@ class Confirmations:
         changes = self._meta.machine.unconfirmed.values()
         return [change for change in changes if change.index not in self._confirmed]
 
-    def list_awaited_servers(self, change: Change) -> set[str]:
-        """Return the servers whose replies could confirm a change."""
-        assignment = self._find_assignment(change)
-        if assignment is None:
-            return self._list_unaware(change, change.servers)
-        peers = set(assignment.peers)
-        return self._list_unaware(change, peers) or peers
+    def explain(self, change: Change) -> ApiError:
+        """Return the error for a request that needs what a change frees."""
+        if self._find_assignment(change) is not None:
+            return errors.edit_unconfirmed(change.name)
+        return errors.deletion_unconfirmed(change.name, self._list_unaware(change, change.servers))
 
     def poll(self) -> None:
         """Propose a barrier for new changes, confirm deletions and send due queries."""
@@ -97,9 +97,11 @@ class Confirmations:
         return assignment if assignment is not None and assignment.gid == change.gid else None
 
     def _list_unaware(self, change: Change, servers: set[str]) -> set[str]:
-        """Return those of the servers that are still in the cluster and may lack a change."""
+        """Return those of the servers that are members or connected, and may lack a change."""
         raft = self._meta.group.raft
-        durable = {follower.name: follower.quorum_match for follower in raft.followers}
+        # A removed server that still runs is no follower until it is added again as a learner.
+        durable = {hello.name: 0 for hello in self._routes.list_hellos() if hello.jetstream}
+        durable |= {follower.name: follower.quorum_match for follower in raft.followers}
         durable[self._view.own] = raft.state.persisted
         barrier = self._barriers.get(change.index, raft.last_index + 1)
         return {name for name in servers if name in durable and durable[name] < barrier}

@@ -118,7 +118,8 @@ class QuorumLoss:
         reports[peer] = report
         for silent in list(filter(self._view.is_silent, reports)):
             del reports[silent]
-        if self._is_quorum_lost(streams[name].peers, reports):
+        peers = streams[name].peers
+        if self._is_quorum_lost(peers, reports) and not self._may_serve_elsewhere(gid, peers):
             del self._reports[gid]
             self._reset_stream(name, gid)
 
@@ -128,6 +129,14 @@ class QuorumLoss:
         if self._meta_leader.reset_stream(stream, gid):
             self._advisories.publish(build_quorum_lost(stream, assignment.peers))
             self._meta.group.wake()
+
+    def _may_serve_elsewhere(self, gid: int, peers: tuple[str, ...]) -> bool:
+        """Return whether silent servers may lead the group as voters that no report names."""
+        change = self._meta.machine.unconfirmed.get(gid)
+        if change is None:
+            return False
+        members = change.servers.union(peers).intersection(self._meta.group.members.names)
+        return change.may_be_majority(set(filter(self._view.is_silent, members)))
 
     def _is_quorum_lost(self, peers: tuple[str, ...], reports: Mapping[str, LeaderReport]) -> bool:
         """Return whether the group can never elect a leader again.
