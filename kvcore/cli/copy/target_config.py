@@ -5,12 +5,16 @@ every message, limit markers would consume sequence numbers, and a short maximum
 messages before they are verified. Each copied message also gains a header, which could exceed a
 size limit. These fields are set at the end, in the update that removes the in-progress marker.
 Placement and sources refer to the source cluster, so they are skipped with a notice. So is interest
-retention, which would discard the messages.
+retention, which would discard the messages, and any setting beyond the limits on a request.
 
 Mirrors, counters and unfinished copies cannot be copied.
 """
 
+import json
+
 from kvcore.cli.session import CommandError, JsonResponse
+from kvcore.jetstream.errors import ConfigError
+from kvcore.jetstream.request_limits import read_request
 
 IN_PROGRESS_KEY = "kvcore.copy"  # in the target's metadata while the copy is unfinished
 _DEFERRED_FIELDS = (
@@ -48,6 +52,8 @@ def build_initial_config(info: JsonResponse, source_id: str, replicas: int | Non
         for name, value in info["config"].items()
         if name not in skipped and name not in _DEFERRED_FIELDS
     }
+    if "subjects" in skipped:
+        config["subjects"] = [f"$KV.{config['name'].removeprefix('KV_')}.>"]
     config["metadata"] = {**_get_user_metadata(info), IN_PROGRESS_KEY: source_id}
     config["num_replicas"] = replicas or config["num_replicas"]
     if info["state"]["first_seq"] > 1:
@@ -57,9 +63,8 @@ def build_initial_config(info: JsonResponse, source_id: str, replicas: int | Non
 
 def build_final_config(source: JsonResponse, target: JsonResponse) -> JsonResponse:
     """Build the target's final configuration, with the deferred fields and without the marker."""
-    deferred = {
-        name: source["config"][name] for name in _DEFERRED_FIELDS if name in source["config"]
-    }
+    copied = source["config"].keys() - _find_skipped_fields(source).keys()
+    deferred = {name: source["config"][name] for name in _DEFERRED_FIELDS if name in copied}
     if deferred.get("max_bytes", -1) > 0:  # a limit below the current size would remove messages
         deferred["max_bytes"] = max(deferred["max_bytes"], target["state"]["bytes"])
     return {**target["config"], **deferred, "metadata": _get_user_metadata(source)}
@@ -76,6 +81,11 @@ def _find_skipped_fields(info: JsonResponse) -> dict[str, str]:
     skipped = {name: reason for name, reason in _SKIPPED_FIELDS.items() if config.get(name)}
     if config.get("retention") == "interest" and 0 < state["first_seq"] <= state["last_seq"]:
         skipped["retention"] = "without its consumers, the bucket would discard every message"
+    for name in ("subjects", "subject_transform", "republish"):
+        try:
+            read_request(json.dumps({name: config.get(name)}).encode())
+        except ConfigError as refusal:
+            skipped[name] = str(refusal)
     return skipped
 
 
