@@ -5,7 +5,7 @@ import re
 # C0 and C1 controls, line separators, bidirectional controls and lone surrogates.
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 # The login in scheme://login@host, user:password@host or token@host:port, but no Windows path.
-_LOGIN = re.compile(r"(\w+://)\S*@|[\w.@-]+:(?!\\)\S*@|[^\s'(\[]+@(?=\S+:\d)")
+_LOGIN = re.compile(r"(\w+://)\S*@|[\w.@-]+:(?!\\)\S*@|(?<![^\s'(\[])[^\s'(\[]+@(?=\S+:\d)")
 
 
 def escape_controls(text: str, *, keep: str = "") -> str:

@@ -32,9 +32,9 @@ def is_hash(password: str) -> bool:
     return password.startswith(("$2a$", "$2b$", "$2y$"))
 
 
-def require_libraries(users: Iterable[User], nkeys: Iterable[NkeyUser]) -> None:
+def require_libraries(users: Iterable[User], nkeys: Iterable[NkeyUser], token: str) -> None:
     """Raise `SecretsError` if a package needed to authenticate these users is missing."""
-    if any(is_hash(user.password) for user in users):
+    if is_hash(token) or any(is_hash(user.password) for user in users):
         _require("bcrypt", "bcrypt passwords")
     if any(True for _ in nkeys):
         _require("cryptography", "nkeys")

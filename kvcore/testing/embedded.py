@@ -91,7 +91,7 @@ def server(
         flags["no_jetstream"] = True
     flags["store_dir"] = str(store) if store is not None else ""
     settings = read(flags, "kvcore", os.environ)
-    require_libraries(settings.users, settings.nkeys)
+    require_libraries(settings.users, settings.nkeys, settings.token)
     return EmbeddedServer(settings, is_durable=store is not None and settings.jetstream)
 
 

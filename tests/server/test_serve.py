@@ -257,6 +257,7 @@ def test_lame_duck_notifies_clients_and_exits(tmp_path):
 def test_signal_flag_requires_pid_and_known_signal():
     assert "needs a process" in start_expecting_failure("--signal", "ldm")
     assert "must be one of ldm" in start_expecting_failure("--signal", "dance=1")
+    assert "no process ID" in start_expecting_failure("--signal", f"ldm={10**30}")
 
 
 def test_server_exits_with_parent_process(tmp_path):
