@@ -85,6 +85,8 @@ def test_environment_values_are_trimmed_and_may_refer_to_each_other(load):
     text = "authorization { token: $A }"
     assert load(text, A="$B", B=" word\n").token == "word"
     assert load(text, A="$literal").token == "$literal"
+    with pytest.raises(SettingsError, match="only whitespace"):
+        load(text, A="\n")
 
 
 def test_tls_extends_the_default_time_to_authenticate(load):

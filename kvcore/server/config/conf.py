@@ -300,6 +300,8 @@ class _ConfigParser:
 
     def read_environment_value(self, scopes: _Scopes) -> ConfigValue:
         """Parse an environment variable: one value in the file's syntax, or else plain text."""
+        if self._text.isspace():  # stripped, it would turn a token or password off
+            raise ConfError(self._line, "the environment variable holds only whitespace")
         text = self._text = self._text.strip()  # a secret often ends with a newline
         is_reference = text.startswith("$") and text[1:] in self._environment
         if not (is_reference or text.startswith(("[", "{", '"', "'"))):
