@@ -17,8 +17,7 @@ Stores may hold patterns from before that limit, so a list is never compared pai
 """
 
 import re
-from collections.abc import Callable, Container, Iterator, Sequence
-from itertools import count
+from collections.abc import Callable, Container, Sequence
 from typing import TypeAlias
 
 from kvcore import limits
@@ -133,41 +132,46 @@ def _compare(
     everything = sum(equal.values())
     wildcards = sum(mask for other, mask in equal.items() if has_wildcard(other))
 
-    found = [equal.get(pattern, 0) for pattern in patterns]
-    undecided = [
-        (index, pattern.split("."), candidates)
-        for index, pattern in enumerate(patterns)
-        if (candidates := (everything if has_wildcard(pattern) else wildcards) & ~found[index])
-    ]
-    columns = _iter_columns(equal)
-    while undecided:
-        position, by_token = next(columns)
-        longer, tails, stars = sum(by_token.values()), by_token.get(">", 0), by_token.get("*", 0)
-        if not as_subset:  # a wildcard in the pattern also overlaps any literal
-            by_token["*"] = by_token[">"] = longer
+    # Literals are compared whole, so no token after the deepest wildcard pattern matters.
+    depth = 1 + max((p.count(".") for p in (*patterns, *equal) if has_wildcard(p)), default=0)
+    depth = min(depth, 1 + max((other.count(".") for other in equal), default=0))
+    columns = _list_columns(equal, depth, as_subset=as_subset)
 
-        previous, undecided = undecided, []
-        for index, parts, candidates in previous:
-            if position == len(parts):
-                found[index] |= candidates & ~longer
-            elif (token := parts[position]) == ">":
-                found[index] |= candidates & by_token.get(">", 0)
+    masks = []
+    for pattern in patterns:  # one at a time: split, they take 20 times their size
+        found = equal.get(pattern, 0)
+        candidates = (everything if has_wildcard(pattern) else wildcards) & ~found
+        parts = pattern.split(".", depth) if candidates else []
+        for token, (by_token, longer, tails, stars) in zip([*parts, None], columns, strict=False):
+            if token is None:
+                found |= candidates & ~longer
+            elif token == ">":
+                found |= candidates & by_token.get(">", 0)
+                break
             else:
-                found[index] |= candidates & tails
-                if remaining := candidates & (by_token.get(token, 0) | stars) & ~tails:
-                    undecided.append((index, parts, remaining))
-    return found
+                found |= candidates & tails
+                if not (candidates := candidates & (by_token.get(token, 0) | stars) & ~tails):
+                    break
+        masks.append(found)
+    return masks
 
 
-def _iter_columns(masks: dict[str, int]) -> Iterator[tuple[int, dict[str, int]]]:
-    """Yield each position without end, and the combined mask of the patterns by their token."""
-    rows = [(pattern.split("."), mask) for pattern, mask in masks.items()]
-    for position in count():
+def _list_columns(
+    masks: dict[str, int], depth: int, *, as_subset: bool
+) -> list[tuple[dict[str, int], int, int, int]]:
+    """Return the patterns' masks at each position: by token, of any token, of `>` and of `*`."""
+    rows = [(pattern.split(".", depth), mask) for pattern, mask in masks.items()]
+    columns = []
+    for position in range(depth + 1):
         rows = [row for row in rows if position < len(row[0])]
         by_token: dict[str, int] = {}
         for parts, mask in rows:
             by_token[parts[position]] = by_token.get(parts[position], 0) | mask
-        yield position, by_token
+        longer = sum(by_token.values())
+        columns.append((by_token, longer, by_token.get(">", 0), by_token.get("*", 0)))
+        if not as_subset:  # a wildcard in the pattern also overlaps any literal
+            by_token["*"] = by_token[">"] = longer
+    return columns
 
 
 def is_subset(pattern: str, of: str) -> bool:

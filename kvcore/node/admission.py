@@ -1,6 +1,7 @@
 """The meta leader's checks of a request to create or edit a stream, before it proposes it.
 
     it would make a mirror or source miss messages                  → reject it
+    all configurations together would exceed their limit            → reject it
     it takes a name or a subject that old replicas may still serve  → wait briefly, then reject it
 
 Old replicas would acknowledge writes that seem to reach the new stream, and then lose them.
@@ -123,7 +124,8 @@ class Admission:
         change = self._find_conflict(request, before) if self._confirmations else None
         is_full = self._waiting_bytes >= limits.MAX_WAITING_READS_BYTES
         if change is None:
-            if error := check_origin_retention(request.config, before, self._list_configs()):
+            error = check_origin_retention(request.config, before, self._list_configs())
+            if error := error or self._check_total_size(request.config):
                 self._reject(request, error)
             else:
                 self._parsed[request.command.config_json] = request.config
@@ -135,6 +137,13 @@ class Admission:
             self._reject(request, self._confirmations.explain(change))
         else:
             self._reject(request, errors.SYSTEM_UNAVAILABLE)
+
+    def _check_total_size(self, config: StreamConfig) -> ApiError | None:
+        sizes = self._meta.machine.config_sizes
+        growth = len(config.encode()) - sizes.get(config.name, 0)
+        total = sum(sizes.values()) + sum(map(len, self._parsed)) + growth
+        is_too_large = growth > 0 and total > limits.MAX_CONFIGS_BYTES
+        return errors.configs_too_large(limits.MAX_CONFIGS_BYTES) if is_too_large else None
 
     def _find_conflict(self, request: _Request, before: StreamConfig | None) -> Change | None:
         """Return a change that frees the name or a new subject, but is not yet confirmed."""

@@ -8,6 +8,7 @@ import pytest
 
 from kvcore import limits
 from kvcore.limits import MIB
+from kvcore.nats.subject import any_overlap
 from tests.support.node_harness import NodeHarness, bucket_config
 
 
@@ -115,6 +116,11 @@ def test_subscriptions_have_limits(server, monkeypatch):
     assert subscribe(build_pattern(129), 2).endswith(b", too many tokens'\r\n")
     assert subscribe(build_pattern(128), 2) == subscribe("k." * 2000 + "k", 3) == b""
 
+    monkeypatch.setattr(limits, "MAX_SUBSCRIPTIONS_CHARACTERS", 4500)
+    assert subscribe("y" * 1000, 5) == b""
+    assert subscribe("x", 4) == b"-ERR 'maximum subscriptions exceeded'\r\n"
+    server.send_raw(b"UNSUB 5\r\n")
+
     monkeypatch.setattr(limits, "MAX_SUBSCRIPTIONS", len(server.node.broker.router.interest))
     assert subscribe("x", 4) == b"-ERR 'maximum subscriptions exceeded'\r\n"
     server.send_raw(b"UNSUB 3\r\n")
@@ -158,3 +164,35 @@ def test_transform_from_before_the_limits_needs_little_memory(server, monkeypatc
     assert call(server, "STREAM.MSG.GET.s", {"seq": 1})["message"]["subject"] == subject
     assert call(server, "STREAM.INFO.s")["state"]["bytes"] < 10_000
     assert call(server, "STREAM.DELETE.s")["success"]
+
+
+def test_limits_the_total_size_of_stream_configurations(server, monkeypatch):
+    def request(node, verb, name, size):
+        body = {"name": name, "description": "x" * size}
+        response = node.request(f"$JS.API.STREAM.{verb}.{name}", body)
+        return response.get("error", {}).get("err_code")
+
+    monkeypatch.setattr(limits, "MAX_CONFIGS_BYTES", 7000)
+    assert request(server, "CREATE", "A", 4000) is None
+    assert request(server, "CREATE", "B", 4000) == 10023
+    assert request(server, "CREATE", "B", 0) is None
+    assert request(server, "UPDATE", "B", 4000) == 10023
+
+    # A store from before the limit opens, and its streams can shrink.
+    monkeypatch.setattr(limits, "MAX_CONFIGS_BYTES", 3000)
+    restarted = NodeHarness(server.stores)
+    restarted.sync()
+    restarted.client()
+    assert request(restarted, "CREATE", "C", 0) == 10023
+    assert request(restarted, "UPDATE", "A", 3000) is None
+    assert restarted.request("$JS.API.STREAM.DELETE.A")["success"]
+    assert request(restarted, "CREATE", "C", 0) is None
+
+
+def test_overlap_check_does_not_split_the_stored_subjects_whole():
+    taken = [f"{number}." + "ab." * 20_000 + "z" for number in range(20)]
+    tracemalloc.start()
+    assert not any_overlap(["$KV.b.>"], taken)
+    _, peak_bytes = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert peak_bytes < sum(map(len, taken))
