@@ -12,14 +12,6 @@ COPIES = [{"mirror": {"name": "O"}}, {"sources": [{"name": "other"}, {"name": "O
 REFUSAL = "stream C can not mirror or source O with {} retention, because it would miss messages"
 
 
-@pytest.fixture
-def server():
-    server = NodeHarness()
-    server.sync()
-    server.client()
-    return server
-
-
 def request(server, verb, name, **config):
     """Return the description of the request's error, or "" if it succeeded."""
     response = server.request(f"$JS.API.STREAM.{verb}.{name}", {"name": name, **config})
