@@ -29,8 +29,6 @@ from kvcore.node.routing.routes import Routes
 from kvcore.node.streams.assignments import needs_update
 from kvcore.node.streams.replicas import StreamReplicas
 
-_QUERY_INTERVAL_NS = 2 * limits.HEARTBEAT_NS
-
 
 class Confirmations:
     """Confirms changes on the meta leader, and answers its queries on a stream's leader."""
@@ -88,7 +86,7 @@ class Confirmations:
         if not in_doubt:
             self.deadline = None
         elif self.deadline is None or self.deadline <= now:
-            self.deadline = now + _QUERY_INTERVAL_NS
+            self.deadline = now + limits.CHANGE_QUERY_INTERVAL_NS
             for change in in_doubt:
                 self._send_query(change)
 
