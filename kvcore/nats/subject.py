@@ -132,7 +132,8 @@ def _compare(
     everything = sum(equal.values())
     wildcards = sum(mask for other, mask in equal.items() if has_wildcard(other))
 
-    # Literals are compared whole, so no token after the deepest wildcard pattern matters.
+    # Literals are compared whole, so no token after the deepest wildcard pattern matters. Nor does
+    # one after the deepest of the `others`.
     depth = 1 + max((p.count(".") for p in (*patterns, *equal) if has_wildcard(p)), default=0)
     depth = min(depth, 1 + max((other.count(".") for other in equal), default=0))
     columns = _list_columns(equal, depth, as_subset=as_subset)

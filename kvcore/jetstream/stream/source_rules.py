@@ -32,7 +32,7 @@ _FILTER_ERRORS = {
 
 
 def check_source_count(config: StreamConfig) -> None:
-    """Raise `ConfigError` if there are too many sources and filters to compare pairwise."""
+    """Raise `ConfigError` if there are too many sources and source filters."""
     documents = [config.mirror, *config.sources] if config.mirror else config.sources
     filters = [cast("list[object]", source.get("subject_transforms") or []) for source in documents]
     if sum(max(len(transforms), 1) for transforms in filters) > limits.MAX_PATTERNS:

@@ -74,20 +74,21 @@ class Confirmations:
         if barrier in self._barriers.values():
             self._meta.propose(Barrier(), None)
 
-        in_doubt = []
+        to_query = []
         for change in changes:
             assignment = self._find_assignment(change)
             if assignment is None:
                 if not change.may_be_majority(self._list_unaware(change, change.servers)):
                     self._confirm(change)
+            # A dropped subject needs no barrier, because the stream's log records the edit.
             elif not (change.placements and self._list_unaware(change, set(assignment.peers))):
-                in_doubt.append(change)
+                to_query.append(change)
 
-        if not in_doubt:
+        if not to_query:
             self.deadline = None
         elif self.deadline is None or self.deadline <= now:
             self.deadline = now + limits.CHANGE_QUERY_INTERVAL_NS
-            for change in in_doubt:
+            for change in to_query:
                 self._send_query(change)
 
     def _find_assignment(self, change: Change) -> StreamAssignment | None:
