@@ -1,14 +1,7 @@
-"""Find the lessons, and copy them to a learner's folder.
+"""The catalog of the course: its lessons, and the other files that learners receive."""
 
-Learners work on copies, so a course update never conflicts with their answers. The copies have no
-outputs, because learners predict each result before they see it.
-"""
-
-import hashlib
 import json
 import re
-from contextlib import suppress
-from itertools import count
 from pathlib import Path
 
 _ROOT = Path(__file__).resolve().parents[1]  # site-packages or a checkout
@@ -21,11 +14,7 @@ GLOSSARY = "glossary.ipynb"
 CONCLUSION = "conclusion.ipynb"
 ANIMATION = "player.gif"  # on the start page
 START_PAGE = "index.ipynb"
-MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when it was copied
 HANDOUT_LIST = "handout.txt"  # in the course: an instructor's additional files for learners
-HANDOUT_MARKER = ".handout"
-LICENSES = "LICENSE-kvcore.txt"  # in a handout, whose repository may have its own LICENSE
-WORKFLOW = ".github/workflows/classroom.yml"  # in a handout
 PARTS = {  # by the number of their first lesson
     "00": "Part I: Streams, revisions, replication and partitions",
     "08": "Part II: Data over time",
@@ -34,7 +23,6 @@ PARTS = {  # by the number of their first lesson
     "x1": "Extras",
 }
 _PRIVATE_PATH = re.compile(r"^kvcourse/|(^|/)(\.|__pycache__/)")
-_TRANSFER = re.compile(r"from kvcore\.lab import [\w, ]+|(un)?pack_work\(.*\)")
 
 
 class UnknownLessonError(LookupError):
@@ -93,91 +81,6 @@ def list_prediction_ids(lesson: Path) -> list[str]:
     return re.findall(r"""\bpredict\(\s*["']([^"']+)""", code)
 
 
-def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
-    """Create or update a learner's copies of the lessons and of the files they refer to.
-
-    An edited file is never overwritten. Its update is saved beside it, as `01_….new.ipynb`.
-    A handout is left as it is, because its lessons may be an instructor's own.
-
-    Returns:
-        One message for each file that has an update or is empty.
-
-    Raises:
-        OSError: The folder is not writable.
-    """
-    if is_handout(folder):
-        return []
-    folder.mkdir(parents=True, exist_ok=True)
-    copied_hashes = read_manifest(folder)
-    messages = []
-    for source in list_learner_files(course):
-        name = source.relative_to(course).as_posix()
-        target = folder / name
-        if target.exists() and not target.stat().st_size and source in notebooks(course):
-            # Leave it: Jupyter restores an unreadable notebook from the copy that it made to save.
-            messages.append(
-                f"{target}: is empty, probably after a failed save. Open it, and JupyterLab "
-                f"recovers what it can. To reset it: kvcore lab DIR --fresh {number(source)}"
-            )
-            continue
-        if message := _update_copy(source, target, copied_hashes.get(name)):
-            messages.append(message)
-        copied_hashes[name] = hash_content(source.read_bytes())
-    if copied_hashes != read_manifest(folder):
-        write_atomically(folder / MANIFEST, json.dumps(copied_hashes, indent=1).encode())
-    return messages
-
-
-def is_handout(folder: Path) -> bool:
-    """Return whether `kvcore handout` wrote a folder. Release 0.2.0 left no marker."""
-    is_legacy = (folder / WORKFLOW).exists() and (folder / MANIFEST).exists()
-    return is_legacy or (folder / HANDOUT_MARKER).exists()
-
-
-def reset_lesson(lesson: Path, folder: Path) -> Path | None:
-    """Write a clean copy of a lesson, and return the backup of the learner's, if there was one."""
-    target = folder / locate(lesson)
-    backup = move_to_backup(target) if target.exists() else None
-    _remove_update(target.with_suffix(".new.ipynb"), hash_content(lesson.read_bytes()))
-    _copy_without_outputs(lesson, target)
-    return backup
-
-
-def move_to_backup(file: Path) -> Path:
-    """Rename a file to its next backup, and return the new path."""
-    return file.rename(choose_backup_path(file))
-
-
-def choose_backup_path(file: Path) -> Path:
-    """Return the first unused name like `….old-1.ipynb`."""
-    candidates = (file.with_suffix(f".old-{n}{file.suffix}") for n in count(1))
-    return next(path for path in candidates if not path.exists())
-
-
-def write_atomically(
-    target: Path, content: bytes, *, back_up: bool = False, mode: int = 0o666
-) -> Path | None:
-    """Replace a file only once its new content is complete. It gets `mode`, less the umask.
-
-    Returns:
-        With `back_up`, the path of the previous version, if there was one and it differs.
-
-    Raises:
-        OSError: The file cannot be written. Its previous content is intact.
-    """
-    temporary = target.with_name(f".part.{target.name}")  # JupyterLite types a file by this suffix
-    try:
-        temporary.unlink(missing_ok=True)  # a leftover would keep its own mode
-        temporary.touch(mode)
-        temporary.write_bytes(content)
-        differs = back_up and target.exists() and target.read_bytes() != content
-        backup = move_to_backup(target) if differs else None
-        temporary.replace(target)
-    finally:
-        temporary.unlink(missing_ok=True)
-    return backup
-
-
 def list_learner_files(course: Path) -> list[Path]:
     """Return the files that `copy_lessons` copies."""
     page_names = (START_PAGE, ANIMATION, GLOSSARY, CONCLUSION)
@@ -219,79 +122,3 @@ def match_files(course: Path, pattern: str) -> list[Path]:
 def _is_private(path: Path, course: Path) -> bool:
     is_solution = path.resolve().is_relative_to((course / "kvcourse").resolve())  # also via a link
     return is_solution or bool(_PRIVATE_PATH.search(path.relative_to(course).as_posix()))
-
-
-def read_manifest(folder: Path) -> dict[str, str]:
-    """Return each copied file's hash by its relative path, or {} without a valid manifest."""
-    try:
-        hashes = json.loads((folder / MANIFEST).read_bytes())
-    except (FileNotFoundError, ValueError):
-        return {}
-    return hashes if isinstance(hashes, dict) else {}
-
-
-def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | None:
-    if not target.exists():
-        _copy_without_outputs(source, target)
-        return None
-    target_hashes = hash_variants(target.read_bytes())
-    if hash_content(source.read_bytes()) in (copied_hash, *target_hashes):
-        return None
-    if copied_hash in target_hashes:
-        _copy_without_outputs(source, target)
-        return f"{target}: updated (you had not edited it)"
-    update = target.with_suffix(f".new{target.suffix}")
-    _remove_update(update, copied_hash)
-    _copy_without_outputs(source, update)
-    return f"{target}: kept your edits; the updated version is {update.name}"
-
-
-def _remove_update(update: Path, unedited_hash: str | None) -> None:
-    """Delete a `.new` file, or back it up if the learner has worked in it."""
-    if update.exists() and unedited_hash not in hash_variants(update.read_bytes()):
-        move_to_backup(update)
-    update.unlink(missing_ok=True)
-
-
-def hash_content(content: bytes) -> str:
-    """Hash only the cell sources of a notebook, so that running it does not count as an edit."""
-    with suppress(ValueError, KeyError, TypeError):  # not a notebook
-        cells = json.loads(content)["cells"]
-        sources = [[cell["cell_type"], "".join(cell["source"])] for cell in cells]
-        content = json.dumps(sources).encode()
-    return hashlib.sha256(content).hexdigest()
-
-
-def hash_variants(content: bytes) -> set[str]:
-    """Hash a file as it is, and without the added cells that don't make a notebook edited.
-
-    Those are the cells that pack or unpack the work, and empty ones, such as Shift+Enter appends.
-    """
-    variants = [content]
-    with suppress(ValueError, KeyError, TypeError):  # not a notebook
-        cells = [it for it in json.loads(content)["cells"] if not _is_idle("".join(it["source"]))]
-        variants.append(json.dumps({"cells": cells}).encode())
-    return set(map(hash_content, variants))
-
-
-def _is_idle(source: str) -> bool:
-    statements = [it.strip() for it in re.split("[;\n]", source) if it.strip()]
-    is_transfer = "pack_work" in source and all(map(_TRANSFER.fullmatch, statements))
-    return not statements or is_transfer
-
-
-def remove_outputs(content: bytes) -> bytes:
-    """Return a notebook without its outputs and widget state, or any other file unchanged."""
-    with suppress(ValueError, KeyError, TypeError):  # not a notebook
-        notebook = json.loads(content)
-        for cell in notebook["cells"]:
-            if cell["cell_type"] == "code":
-                cell["outputs"], cell["execution_count"] = [], None
-        notebook.get("metadata", {}).pop("widgets", None)
-        content = json.dumps(notebook, indent=1, ensure_ascii=False).encode() + b"\n"
-    return content
-
-
-def _copy_without_outputs(source: Path, target: Path) -> None:
-    target.parent.mkdir(parents=True, exist_ok=True)
-    write_atomically(target, remove_outputs(source.read_bytes()))

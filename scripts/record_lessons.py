@@ -1,7 +1,8 @@
 """Record the hashes of the course's files at a release, so that `unpack_work` knows them later."""
 
 from kvcore.lab.work_archive.unpacking import HASH_CHARACTERS, RELEASED_HASHES
-from kvcore.lessons import COURSE, hash_content, list_learner_files
+from kvcore.lesson_copies import hash_content
+from kvcore.lessons import COURSE, list_learner_files
 
 if __name__ == "__main__":
     hashes = {hash_content(path.read_bytes()) for path in list_learner_files(COURSE)}

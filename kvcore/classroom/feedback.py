@@ -7,10 +7,11 @@ from pathlib import Path
 import nbformat
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_output
 
+from kvcore.atomic_files import write_atomically
 from kvcore.classroom.jobs import GradingReport
 from kvcore.classroom.results import OWNER_ONLY
 from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises, parse_cells
-from kvcore.lessons import hash_content, write_atomically
+from kvcore.lesson_copies import hash_content
 
 _MAX_CELLS = 200
 _STAMP = "kvcore_cells_hash"  # in the metadata, so that a notebook shows whether it was edited

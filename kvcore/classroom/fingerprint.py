@@ -7,7 +7,8 @@ from pathlib import Path
 
 import kvcore
 import kvcourse
-from kvcore.lessons import COURSE, hash_content, lessons, list_added_files, list_examples
+from kvcore.lesson_copies import hash_content
+from kvcore.lessons import COURSE, lessons, list_added_files, list_examples
 
 KVCORE = Path(kvcore.__file__).resolve().parent
 KVCOURSE = Path(kvcourse.__file__).resolve().parent

@@ -8,13 +8,13 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from kvcore.atomic_files import write_atomically
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.base import Time
 from kvcore.cluster.remote import RealCluster
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.lab.diagrams.raft_logs import draw_group_logs
 from kvcore.lab.diagrams.servers import group_name, require_simulated
-from kvcore.lessons import write_atomically
 from kvcore.limits import SECOND_NS, Nanos
 from kvcore.player.events import EventReader
 from kvcore.player.page import render_page

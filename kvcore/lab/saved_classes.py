@@ -7,11 +7,11 @@ import sys
 from pathlib import Path
 from tempfile import mkdtemp
 
+from kvcore.atomic_files import write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import clip, print_message
 from kvcore.lab.checks.traceback_text import find_functions
 from kvcore.lab.class_source import IncompleteClassError, extract_module
-from kvcore.lessons import write_atomically
 from kvcore.server.config.load_class import LoadError, load_class
 
 CLASS_NAMES = {"my_store.py": "Store", "my_log.py": "Log", "my_raft.py": "MyRaft"}  # by file

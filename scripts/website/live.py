@@ -10,7 +10,8 @@ from pathlib import Path
 import jinja2
 
 from kvcore.classroom.handout import read_licenses
-from kvcore.lessons import FLEET, LICENSES, copy_lessons
+from kvcore.lesson_copies import LICENSES, copy_lessons
+from kvcore.lessons import FLEET
 from scripts.website import packages
 from scripts.website.links import TEMPLATES
 

@@ -18,7 +18,8 @@ from kvcore import __version__
 from kvcore.classroom.handout import read_licenses
 from kvcore.lab.jupyterlite import stored_outputs
 from kvcore.lab.recorded_results import NotebookJson, is_recorded
-from kvcore.lessons import LICENSES, lessons
+from kvcore.lesson_copies import LICENSES
+from kvcore.lessons import lessons
 
 ROOT = Path(__file__).parents[2]
 PYODIDE = ROOT / ".tools/node_modules/pyodide"

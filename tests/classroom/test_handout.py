@@ -13,7 +13,8 @@ from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_outp
 from kvcore.classroom.handout import HandoutError, build_handout
 from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers
-from kvcore.lessons import HANDOUT_MARKER, LICENSES, WORKFLOW, find_lesson, lessons, locate
+from kvcore.lesson_copies import HANDOUT_MARKER, LICENSES, WORKFLOW
+from kvcore.lessons import find_lesson, lessons, locate
 
 FIRST, ADDED = find_lesson("00").name, "19_sharding.ipynb"
 SOLUTION = right_answers("00a")[0].source

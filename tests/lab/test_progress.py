@@ -10,7 +10,7 @@ from kvcore.lab import check, hint, progress, progress_file
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
-from kvcore.lessons import MANIFEST
+from kvcore.lesson_copies import MANIFEST
 
 
 @pytest.fixture

@@ -9,7 +9,8 @@ from pathlib import Path
 import nbformat
 import pytest
 
-from kvcore.lessons import COURSE, copy_lessons, find_lesson, reset_lesson
+from kvcore.lesson_copies import copy_lessons, reset_lesson
+from kvcore.lessons import COURSE, find_lesson
 
 
 @pytest.fixture

@@ -10,7 +10,8 @@ from collections.abc import Collection, Iterable
 from pathlib import Path, PurePosixPath
 
 from kvcore.lab import progress_file
-from kvcore.lessons import EXAMPLES, EXTRAS, HANDOUT_MARKER, MANIFEST
+from kvcore.lesson_copies import HANDOUT_MARKER, MANIFEST
+from kvcore.lessons import EXAMPLES, EXTRAS
 
 ARCHIVE = "work.zip"
 PROGRESS = "progress.json"

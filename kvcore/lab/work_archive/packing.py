@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 from kvcore import limits
+from kvcore.atomic_files import write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.work_archive.layout import (
@@ -27,15 +28,8 @@ from kvcore.lab.work_archive.layout import (
 )
 from kvcore.lab.work_archive.versions import list_versions
 from kvcore.lab.work_archive.zip_members import READ_ERRORS
-from kvcore.lessons import (
-    HANDOUT_MARKER,
-    LICENSES,
-    MANIFEST,
-    START_PAGE,
-    read_manifest,
-    remove_outputs,
-    write_atomically,
-)
+from kvcore.lesson_copies import HANDOUT_MARKER, LICENSES, MANIFEST, read_manifest, remove_outputs
+from kvcore.lessons import START_PAGE
 
 _HEADER_BYTES = 200  # more than a ZIP archive needs per file, besides two copies of its name
 # Zipping an extracted archive again adds a folder each time.

@@ -13,7 +13,8 @@ from msgspec import Struct
 from kvcore import limits
 from kvcore.lab.work_archive.layout import LESSON_NAME, PROGRESS, is_hidden, is_store
 from kvcore.lab.work_archive.zip_members import READ_ERRORS, ListedFile, list_members
-from kvcore.lessons import EXTRAS, HANDOUT_MARKER, MANIFEST
+from kvcore.lesson_copies import HANDOUT_MARKER, MANIFEST
+from kvcore.lessons import EXTRAS
 
 _PROGRESS_NAMES = (PROGRESS, f".{PROGRESS}")  # the second is in a folder that was zipped by hand
 _TOO_LARGE = (

@@ -6,6 +6,7 @@ from collections import defaultdict
 from itertools import count
 from pathlib import Path, PurePosixPath
 
+from kvcore.atomic_files import write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.work_archive.layout import ARCHIVE, LESSON_NAME, find_course_folder, summarize_paths
@@ -16,7 +17,8 @@ from kvcore.lab.work_archive.versions import (
     get_transferred,
     list_versions,
 )
-from kvcore.lessons import FLEET, hash_variants, read_manifest, write_atomically
+from kvcore.lesson_copies import hash_variants, read_manifest
+from kvcore.lessons import FLEET
 
 # The start of each hash that a course file had in a release. Archives from before 0.7.0 have no
 # manifest, and the browser's manifest doesn't know a lesson that was saved before a site update.

@@ -9,7 +9,7 @@ import hashlib
 from collections.abc import Iterable, Iterator
 from pathlib import PurePosixPath
 
-from kvcore.lessons import hash_content
+from kvcore.lesson_copies import hash_content
 
 _FINGERPRINT_CHARACTERS = 16
 
