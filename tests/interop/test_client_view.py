@@ -8,6 +8,7 @@ import pytest
 from tests.interop.client_view import (
     DOCUMENT,
     PERMITTED,
+    SHOWN_REQUESTS,
     check_allow_list,
     find_differences,
     load_recording,
@@ -28,3 +29,19 @@ def test_recorded_differences_match_allow_list(record):
 
 def test_document_matches_recording(record):
     assert DOCUMENT.read_text() == render_document(record["kvcore"], record["nats-server"])
+
+
+@pytest.mark.parametrize("server", ["kvcore", "nats-server"])
+def test_document_shows_each_recorded_row_once(record, server):
+    lines = DOCUMENT.read_text().splitlines()
+    table = [line.strip("| ").split(" | ") for line in lines if line.startswith("| ")]
+    shown = [
+        (row, outcomes)
+        for servers, rows, *outcomes in table
+        if servers in (server, "both")
+        for row in rows.split(", ")
+    ]
+    assert sorted(shown) == sorted(
+        (row, [outcomes[request] for request in SHOWN_REQUESTS])
+        for row, outcomes in record[server].items()
+    )

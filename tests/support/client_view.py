@@ -171,11 +171,11 @@ def _stream_request(endpoint: str, body: object) -> Callable[[Client], str]:
     return lambda client: client.ask(f"STREAM.{endpoint}.KV_{client.bucket}", body)
 
 
-# request name -> (table column, probe)
+# request name -> (kind of request, probe)
 PROBES: dict[str, tuple[str, Callable[[Client], str]]] = {
-    "js.publish": ("put nats-py", lambda client: client.python.put(client.bucket, client.name())),
+    "js.publish": ("writes", lambda client: client.python.put(client.bucket, client.name())),
     "kv put": (
-        "put CLI",
+        "writes",
         lambda client: client.cli("kv", "put", client.bucket, client.name(), "1", good="acked"),
     ),
     "DIRECT.GET": ("reads", lambda client: client.direct_get(client.bucket)),
@@ -204,7 +204,6 @@ PROBES: dict[str, tuple[str, Callable[[Client], str]]] = {
     ),
     "stream report": ("admin", lambda client: client.cli("stream", "report")),
 }
-COLUMNS = tuple(dict.fromkeys(column for column, _ in PROBES.values()))
 
 
 def run_probes(client: Client) -> Row:
@@ -347,16 +346,10 @@ OPERATOR_CHANGES: dict[str, tuple[str, str, Callable[[ConfiguredCluster], Callab
 }
 
 
-def titles() -> dict[str, str]:
-    """Map the name of each row to its title in docs/client-view.md."""
-    by_row = {"0": "healthy cluster, client on the leader"}
-    for scenario in FAULTS:
-        by_row[f"{scenario.letter} early"] = f"{scenario.title}: at once"
-        by_row[f"{scenario.letter} late"] = f"{scenario.title}: {scenario.late_text}"
-        by_row[f"{scenario.letter} recovered"] = f"{scenario.title}: {scenario.recovered_text}"
-    for letter, (title, _, _) in OPERATOR_CHANGES.items():
-        by_row[letter] = title
-    return by_row
+def list_rows() -> list[str]:
+    """Return the names of all rows, in the order of docs/client-view.md."""
+    phases = [f"{each.letter} {when}" for each in FAULTS for when in ("early", "late", "recovered")]
+    return ["0", *phases, *OPERATOR_CHANGES]
 
 
 # -- running scenarios
