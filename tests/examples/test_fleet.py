@@ -8,6 +8,8 @@ import subprocess
 import sys
 from contextlib import closing
 from urllib.error import HTTPError
+from urllib.parse import urljoin
+from urllib.request import urlopen
 
 import nats
 import pytest
@@ -79,11 +81,13 @@ def test_port_in_use_gets_one_sentence():
     assert "FLEET_ARGS=--port=0" in sentence
 
 
-def test_dashboard_rejects_other_websites(example):
-    for header in ({"Host": "evil.example"}, {"Origin": "http://evil.example"}):
-        with pytest.raises(HTTPError, match="403") as raised:
-            example.press("restart", **header)
+def test_dashboard_rejects_requests_without_its_secret(example):
+    press = b'{"do": "restart"}'
+    for path, body in (("/", None), ("/state", press), (f"/{'0' * 32}/state", press)):
+        with pytest.raises(HTTPError, match="403: Open the whole address") as raised:
+            urlopen(urljoin(example.url, path), body)
         raised.value.close()
+    assert "403 POST" not in example.log.read_text()
 
 
 def test_services_reject_invalid_releases(example):

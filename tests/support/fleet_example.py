@@ -34,21 +34,18 @@ class FleetExample:
 
     def _page(self):
         assert self.process.poll() is None, self.log.read_text()
-        match = re.search(r"Open (http://127\.0\.0\.1:\d+)", self.log.read_text())
+        match = re.search(r"Open (http://127\.0\.0\.1:\d+/\w+/)", self.log.read_text())
         return match and match[1]
 
     def state(self):
-        with urllib.request.urlopen(f"{self.url}/state") as response:
+        with urllib.request.urlopen(f"{self.url}state") as response:
             return json.load(response)
 
     def versions(self):
         return {name: service["version"] for name, service in self.state()["services"].items()}
 
-    def press(self, button, **headers):
-        body, kind = json.dumps({"do": button}).encode(), {"Content-Type": "application/json"}
-        with urllib.request.urlopen(
-            urllib.request.Request(f"{self.url}/state", body, kind | headers)
-        ):
+    def press(self, button):
+        with urllib.request.urlopen(f"{self.url}state", json.dumps({"do": button}).encode()):
             return
 
     def roll_out(self, button, version):
