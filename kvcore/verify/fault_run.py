@@ -418,7 +418,8 @@ async def _run_workload_with_faults(
     stray_disks: Mapping[str, SimulatedDisk],
     outcome: FaultRunResult,
 ) -> None:
-    rng = Random(f"storm {outcome.seed}")  # rewording this string would change every seed's run
+    # The prefix is an arbitrary salt. Stored outputs and graded exercises depend on its value.
+    rng = Random(f"storm {outcome.seed}")
     workload = Workload(simulation.connect, lambda: simulation.now, rng, config.work)
     outcome.history = workload.history
     group = f"KV_{config.work.bucket}"

@@ -63,34 +63,10 @@ SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     "jetstream.stream.skip_scan.MIN_GROUP_SUBJECTS": (1, 2),
 }
 
-# A name seeds its draws. A renamed threshold uses its first name, so that each seed keeps its run.
-_SEED_NAMES = {
-    "limits.MAX_APPENDS_IN_FLIGHT": "limits.APPENDS_IN_FLIGHT_COUNT",
-    "limits.MAX_APPEND_BYTES": "limits.APPEND_BYTES",
-    "limits.MAX_APPLIED_PER_ITERATION_BYTES": "limits.APPLIED_PER_ITERATION_BYTES",
-    "limits.MAX_CACHED_SUBJECTS": "limits.INTEREST_CACHE_COUNT",
-    "limits.MAX_DELIVERIES_PER_ITERATION_BYTES": "limits.DELIVERIES_PER_ITERATION_BYTES",
-    "limits.MAX_EXPIRED_PER_COMMAND": "limits.EXPIRED_PER_COMMAND_COUNT",
-    "limits.MAX_FLOW_WINDOW_BYTES": "limits.FLOW_WINDOW_MAX_BYTES",
-    "limits.MAX_HEARTBEATS_PER_FRAME": "limits.HEARTBEATS_PER_FRAME_COUNT",
-    "limits.MAX_INSTALL_CHUNK_BYTES": "limits.INSTALL_CHUNK_BYTES",
-    "limits.MAX_INTEREST_PER_ITERATION": "limits.INTEREST_PER_ITERATION_COUNT",
-    "limits.MAX_LOG_KEPT_ENTRIES": "limits.LOG_KEPT_COUNT",
-    "limits.MAX_REPLIES_PER_ITERATION_BYTES": "limits.REPLIES_PER_ITERATION_BYTES",
-    "limits.MAX_REQUESTS_PER_ITERATION": "limits.REQUESTS_PER_ITERATION_COUNT",
-    "limits.MAX_SEARCHED_PER_ITERATION": "limits.SEARCHED_PER_ITERATION_COUNT",
-    "limits.MAX_SEARCHED_PER_STEP": "limits.SEARCH_SLICE_COUNT",
-    "limits.MIN_COMPACTION_BYTES": "limits.COMPACT_FLOOR_BYTES",
-    "limits.MIN_LOG_KEPT_BYTES": "limits.LOG_KEPT_MIN_BYTES",
-    "node.consensus.groups._MAX_EARLY_MESSAGES": "node.consensus.groups._EARLY_MESSAGES_COUNT",
-    "node.consensus.log_store._MIN_TRIM_BYTES": "node.consensus.log_store._TRIM_MIN_BYTES",
-    "node.consensus.log_store._MIN_TRIM_ENTRIES": "node.consensus.log_store._TRIM_MIN_COUNT",
-}
-
 
 def draw_thresholds(seed: int) -> dict[str, int]:
     """Draw small values for most thresholds. Adding a threshold changes no other draw."""
-    rngs = {name: Random(f"{_SEED_NAMES.get(name, name)} {seed}") for name in SMALL_VALUES}
+    rngs = {name: Random(f"{name} {seed}") for name in SMALL_VALUES}
     return {
         name: rng.choice(SMALL_VALUES[name])
         for name, rng in rngs.items()
