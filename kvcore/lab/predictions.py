@@ -18,7 +18,6 @@ from kvcore.viz.figure import has_widgets
 
 NO_PREDICTION = "no prediction"
 MEASURED_LABEL = "  measured   "
-_BRIEF_CHARACTERS = 70
 
 _options_by_id: dict[str, tuple[str, ...]] = {}
 _widgets_by_id: dict[str, Any] = {}
@@ -57,11 +56,11 @@ def predict(
         _show_question(prediction_id, question, choices)
 
 
-def outcome(prediction_id: str, *unnamed: object, **named: object) -> None:
+def outcome(prediction_id: str, **values: object) -> None:
     """Print your prediction next to the values that this run measured, one per line.
 
     Underscores in names become spaces. An exception is shown as its class, and a bucket's entry as
-    its value. Values without a name are abbreviated.
+    its value.
 
     Raises:
         TypeError: There is no value, or one of them was not awaited.
@@ -69,15 +68,13 @@ def outcome(prediction_id: str, *unnamed: object, **named: object) -> None:
     Example:
         >>> outcome("demo", value_survives=True)
     """
-    values = [*unnamed, *named.values()]
     if not values:
         raise TypeError(f"pass what you measured, as in outcome({prediction_id!r}, revision=3)")
-    if coroutines := [value for value in values if inspect.iscoroutine(value)]:
+    if coroutines := [value for value in values.values() if inspect.iscoroutine(value)]:
         for coroutine in coroutines:
             coroutine.close()  # or Python would warn about it in a later cell
         raise TypeError(f"{coroutines[0].__name__}() has not run. Put `await` before it.")
-    lines = [_abbreviate(_format_value(value)) for value in unnamed]
-    lines += [f"{name.replace('_', ' ')}: {_format_value(value)}" for name, value in named.items()]
+    lines = [f"{name.replace('_', ' ')}: {_format_value(value)}" for name, value in values.items()]
     print_message(f"  predicted  {progress_file.prediction(prediction_id) or NO_PREDICTION}")
     print_message(MEASURED_LABEL + indent("\n".join(lines), " " * len(MEASURED_LABEL)).lstrip())
 
@@ -88,11 +85,6 @@ def _format_value(value: object) -> str:
     if isinstance(value, BaseException) or str(value) == object.__repr__(value):
         return type(value).__name__
     return str(value) or repr(value)
-
-
-def _abbreviate(text: str) -> str:
-    line = " ".join(text.splitlines())
-    return line if len(line) <= _BRIEF_CHARACTERS else f"{line[: _BRIEF_CHARACTERS - 1]}…"
 
 
 def _show_question(prediction_id: str, question: str, options: tuple[str, ...]) -> None:

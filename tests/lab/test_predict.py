@@ -60,14 +60,11 @@ def test_second_run_reports_only_its_own_values(capsys):
         (TimeoutError("nats: timeout"), "TimeoutError"),
         (KeyValue.Entry("prices", "tea", b"10", 1, None, None, None), "b'10'"),
         (object(), "object"),
-        ("two\nlines", "two lines"),
-        ("x" * 500, "x" * 69 + "…"),
     ],
 )
-def test_positional_value_is_printed_briefly(capsys, value, printed):
-    """The notebooks of release 0.1.0 pass such values."""
-    outcome("02b", value)
-    assert capsys.readouterr().out.splitlines()[1:] == [f"  measured   {printed}"]
+def test_value_is_printed_readably(capsys, value, printed):
+    outcome("02b", result=value)
+    assert capsys.readouterr().out.splitlines()[1:] == [f"  measured   result: {printed}"]
 
 
 def test_rejects_missing_value_and_missing_await():

@@ -67,7 +67,7 @@ def test_names_the_only_rule_that_removes_a_message(settings, action, reason):
     [
         ({}, "", "history limit", ["history limit", "", "", ""]),
         ({"ttl": 1}, "", "history limit", ["", "expired", "expired", "expired"]),
-        ({"ttl": 3600}, "", "history 2", ["history 2", "", "", ""]),
+        ({"ttl": 3600}, "", "history limit", ["history limit", "", "", ""]),
         ({"history": 5, "ttl": 3600}, "purge_stream", "overwritten", ["", "", "", ""]),
         ({"history": 5}, "purge_stream", "history limit", ["", "", "", ""]),
         ({"history": 5}, "purge_stream", "purged", ["purged", "purged", "purged", ""]),

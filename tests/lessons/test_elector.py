@@ -9,7 +9,6 @@ import pytest
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.exercise import grade
 from kvcourse.exercises.lesson14_leases import election_tests
-from kvcourse.exercises.lesson14_leases.experiments import draw_leadership, simulate_once
 from tests.lessons.wrong_answers.exercise_14b import elect_ignores_timeout
 from tests.support.grading import TIMEOUT_FACTOR
 from tests.support.wait import HANG_S
@@ -85,22 +84,6 @@ def test_diagram_shows_renewals_and_expiry():
     assert f"lease expired at {expiry[0]} s" in picture.alt
     assert ">lease expired<" in picture.svg
     assert picture.svg.count(">◆<") == len(renewals) > 1
-
-
-def test_released_notebooks_printed_writes_are_drawn_and_other_prints_are_shown(capsys):
-    async def write():
-        print("write accepted\nwrite rejected\nsaved")
-        await asyncio.sleep(2)
-
-    async def scenario(sim):
-        sim.spawn(write)
-        await asyncio.sleep(1)
-
-    rows = draw_leadership(simulate_once(scenario)).table.rows
-    assert [row[-1] for row in rows] == ["write accepted", "write rejected"]
-    shown, note = capsys.readouterr().out.splitlines()
-    assert shown.split()[1:] == ["app1", "saved"]
-    assert note.startswith('Only the lines "write accepted"')
 
 
 async def spin(_kv, _name, _job):

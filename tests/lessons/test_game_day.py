@@ -65,8 +65,7 @@ def test_check_is_not_timed_as_a_call_of_the_solution_in_its_file(monkeypatch):
 
 
 @pytest.mark.slow
-def test_only_the_detailed_picture_names_promotions():
-    """Notebooks of release 0.3.0 keep their picture."""
+def test_picture_names_promotions():
     day = reference_day(seed=2)
-    assert ">v2 promoted<" in day.draw(detailed=True).svg
-    assert ">v2 for all<" in day.draw().svg
+    assert ">v2 promoted<" in day.draw().svg
+    assert day.draw(detailed=True).svg == day.draw().svg

@@ -314,7 +314,7 @@ async def are_current(cluster):
 async def try_create_bucket(nc):
     """Return the outcome of creating a bucket, or "" while there is no meta leader."""
     try:
-        await nc.jetstream(timeout=2).create_key_value(bucket="anew", replicas=3)
+        await nc.jetstream(timeout=2).create_key_value(bucket="created", replicas=3)
     except NatsTimeoutError:
         return ""
     except APIError as error:

@@ -27,13 +27,6 @@ from kvcore.structs import FrozenStruct
 from kvcore.viz.figure import Picture
 from kvcore.viz.logstrip import StripEntry, log_strip
 
-_SYNONYMS = {  # the captions that notebooks of earlier releases pass
-    "purge": "purged",
-    "discard old": "evicted",
-    "acked": "by retention",
-    "by the ack": "by retention",
-}
-
 
 class StreamPicture(Picture):
     """A picture of a stream. Iterate over it for the entries, oldest first."""
@@ -160,10 +153,8 @@ def _infer_reason(
     age = now - write.start if write else math.inf
     # Such a write can have its own TTL, of at least one second.
     may_have_own_ttl = write is not None and write.op in ("create", "update", "purge") and age >= 1
-    synonyms = _SYNONYMS | {f"history {config.max_msgs_per_subject}": "history limit"}
-    expected_cause = synonyms.get(expected, expected)
     causes = {
-        "purged": was_purged or expected_cause == "purged",  # as by purge_stream
+        "purged": was_purged or expected == "purged",  # as by purge_stream
         "history limit": 0 < config.max_msgs_per_subject <= successors,
         "evicted": was_oldest and is_limited and config.discard == "old",
         "expired": was_oldest and 0 < (config.max_age or 0) <= age,
@@ -172,7 +163,7 @@ def _infer_reason(
     possible = [cause for cause, fits in causes.items() if fits]
     if len(possible) != 1 or (may_have_own_ttl and possible != ["expired"]):
         return ""
-    return expected if possible == [expected_cause] else possible[0]
+    return possible[0]
 
 
 async def _fetch_consumer(js: JetStreamContext, bucket: str, consumer: str) -> ConsumerInfo:

@@ -1,11 +1,8 @@
 """Helpers for the experiments of build 5."""
 
-from kvcore.lab.saved_classes import save_class
 from kvcore.limits import Nanos
 from kvcore.raft.custom import RequestVote, VoteReply
 from kvcourse.small_raft import SmallRaft
-
-__all__ = ["NaiveRaft", "save_class"]  # learners' older notebooks import both from here
 
 
 class NaiveRaft(SmallRaft):

@@ -118,8 +118,8 @@ _ROW, _BAR_HEIGHT = 46, 22
 _COLUMN, _GRID_ROW = 358, 32  # in a grid of histories
 
 
-def history_diagram(calls: Sequence[PriceCall], *, title: str, unit: str = "") -> Picture:
-    """Draw each call as a bar, with one row per client and times in `unit`, such as "ms".
+def history_diagram(calls: Sequence[PriceCall], *, title: str) -> Picture:
+    """Draw each call as a bar, with one row per client.
 
     Dots mark linearization points, and crosses mark gets that fit no order.
     """
@@ -131,7 +131,7 @@ def history_diagram(calls: Sequence[PriceCall], *, title: str, unit: str = "") -
     bottom = _draw_calls(canvas, calls, _Frame(16, _LEFT, _RIGHT, _TOP, _ROW), points, anomalies)
     _draw_footer(canvas, bottom + 2, "   ● the instant when a call takes effect" if points else "")
     alt = _describe_history(title, calls, points, anomalies)
-    table = _build_table(calls, points, anomalies, unit)
+    table = _build_table(calls, points, anomalies)
     return Picture(canvas.render(bottom + 12, title, alt), alt, table)
 
 
@@ -156,7 +156,7 @@ def history_grid(histories: Mapping[str, Sequence[PriceCall]], *, title: str) ->
     rows = tuple(
         (name, *row[:-1])
         for name, calls in histories.items()
-        for row in _build_table(calls, {}, (), "").rows
+        for row in _build_table(calls, {}, ()).rows
     )
     table = Table(("history", "client", "call", "start", "end"), rows)
     return Picture(canvas.render(bottom + 18, title, alt), alt, table)
@@ -255,10 +255,9 @@ def _build_table(
     calls: Sequence[PriceCall],
     points: Mapping[PriceCall, float],
     anomalies: Sequence[PriceCall],
-    unit: str,
 ) -> Table:
     def format_time(at: float) -> str:
-        return "never" if at == NOT_ANSWERED else f"{at:g} {unit}".rstrip()
+        return "never" if at == NOT_ANSWERED else f"{at:g}"
 
     positions = {call: str(position) for position, call in enumerate(points, start=1)}
     rows = tuple(

@@ -6,7 +6,7 @@ from kvcore.lab.checks.feedback import print_message
 from kvcore.testing import ScenarioOptions, ScenarioResult
 from kvcore.testing.run import run_scenario
 from kvcourse.exercises.lesson14_leases.job import RECORDED, STARTED, STOPPED, Job
-from kvcourse.exercises.lesson14_leases.leadership_diagram import draw_leadership, find_writes
+from kvcourse.exercises.lesson14_leases.leadership_diagram import draw_leadership
 
 __all__ = ["Job", "draw_leadership", "simulate_once"]
 
@@ -24,10 +24,6 @@ def simulate_once(
 
 def _show_prints(run: ScenarioResult) -> None:
     """Print the output of the simulated processes, except for the lines that become the diagram."""
-    drawn = set(map(id, find_writes(run)))  # by identity, because a print can equal a write
-    logged = [entry for entry in run.timeline if entry.kind == "log" and id(entry) not in drawn]
-    prints = [entry for entry in logged if not entry.text.startswith((STARTED, STOPPED, RECORDED))]
-    for entry in prints:
-        print_message(str(entry))
-    if prints and not any(entry.text.startswith(RECORDED) for entry in logged):
-        print_message('Only the lines "write accepted" and "write rejected" are drawn as writes.')
+    for entry in run.timeline:
+        if entry.kind == "log" and not entry.text.startswith((STARTED, STOPPED, RECORDED)):
+            print_message(str(entry))

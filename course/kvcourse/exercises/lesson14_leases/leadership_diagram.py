@@ -62,14 +62,13 @@ def find_overlaps(run: ScenarioResult) -> list[Span]:
     ]
 
 
-def find_writes(run: ScenarioResult) -> list[TimelineEntry]:
-    """Return the writes that the job recorded. Notebooks of release 0.3.0 print them instead."""
-    recorded = [
+def _find_writes(run: ScenarioResult) -> list[TimelineEntry]:
+    """Return the writes that the job recorded."""
+    return [
         replace(entry, text=entry.text.removeprefix(RECORDED))
         for entry in run.timeline
         if entry.text.startswith(RECORDED)
     ]
-    return recorded or [entry for entry in run.timeline if entry.text in _WRITE_MARKS]
 
 
 def _find_gaps(tenures: Sequence[Span]) -> Iterator[Span]:
@@ -108,7 +107,7 @@ def describe_takeover(run: ScenarioResult) -> str:
     others = (tenure.process for tenure in tenures if tenure.process != tenures[0].process)
     if (successor := next(others, None)) is None:
         return "No takeover"
-    writes = find_writes(run)
+    writes = _find_writes(run)
     stale = next((write for write in writes if _is_stale(write, tenures)), None)
     if stale is None:
         return f"{successor} takes over, and no stale write was recorded"
@@ -126,7 +125,7 @@ def draw_leadership(
     tenures, overlaps = find_tenures(run), find_overlaps(run)
     faults = list(_find_faults(run))
     processes = sorted({entry.source for entry in starts} | {fault.process for fault in faults})
-    writes = find_writes(run)
+    writes = _find_writes(run)
     stale = [write for write in writes if _is_stale(write, tenures)]
     # A failed run can end without a leader. An empty tenure at its end closes that gap.
     last = [Span("", run.seconds, run.seconds, "")] if run.error else []

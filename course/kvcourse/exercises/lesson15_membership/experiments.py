@@ -10,8 +10,6 @@ from nats.js.kv import KeyValue
 
 from kvcore.cluster import BaseCluster
 from kvcore.cluster.simulated import SimulatedCluster
-from kvcore.lab.diagrams.raft_logs import logs
-from kvcore.viz import Picture
 
 BUCKET = "orders"
 _PUT_INTERVAL_SECONDS = 0.1
@@ -25,11 +23,6 @@ async def create_orders(cluster: BaseCluster) -> KeyValue:
     await cluster.move_leader(BUCKET, "n1")
     await asyncio.sleep(0.5)  # let the followers catch up
     return kv
-
-
-def draw_logs(cluster: SimulatedCluster, title: str) -> Picture:
-    """Draw the bucket's logs. Notebooks of release 0.1.0 call this."""
-    return logs(cluster, BUCKET, title=title)
 
 
 def describe_members(cluster: SimulatedCluster, group: str) -> str:
