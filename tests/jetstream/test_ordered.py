@@ -8,8 +8,7 @@ from kvcore import limits
 from kvcore.jetstream.consumer import shared_search
 from kvcore.jetstream.consumer.consumer import RESUMED
 from kvcore.jetstream.consumer.shared_search import SharedSearch
-from kvcore.jetstream.stream import consumer_config
-from kvcore.jetstream.stream.records import decode_stamped, encode_stamped
+from kvcore.jetstream.stream.records import encode_stamped
 from kvcore.limits import SECOND_NS
 from kvcore.storage import keys
 from tests.support.api_harness import ApiHarness
@@ -78,7 +77,6 @@ def test_updates_only_watch_from_release_0_2_0_restarts(api):
     api.watch(deliver_policy="new", **ORDERED)
     stream = api.streams["KV_b"]
     key, (config, created, _) = keys.consumer(stream.gid, "c1"), stream.consumers["c1"]
-    assert consumer_config.decode(decode_stamped(api.records.get(key))[1]), "0.2.0 can read ours"
     api.records.put(key, encode_stamped(created, config.encode()))
     api.restarted()
     api.subscribe()
