@@ -104,8 +104,7 @@ async def get(
     if raw:
         typer.echo(message.data or b"", nl=False)
         return
-    time = getattr(message, "time", None)  # older versions of nats-py don't provide it
-    created = f" created @ {time.astimezone():{_TIME_FORMAT}}" if time else ""
+    created = f" created @ {message.time.astimezone():{_TIME_FORMAT}}" if message.time else ""
     typer.echo(f"{bucket} > {key} revision: {message.seq}{created}\n")
     typer.echo(f"{_format_value(message.data or b'')}\n")
 
@@ -177,7 +176,7 @@ async def _consume(
             try:
                 message = await subscription.next_msg(timeout=session.timeout)
             except TimeoutError:
-                if follow:  # older versions of nats-py notice a disconnect only after a timeout
+                if follow:  # after a reset with unsent data, only a timeout reveals the disconnect
                     continue
                 raise
             handle(message.subject.removeprefix(prefix), message)
