@@ -1,0 +1,166 @@
+"""The stores, backups, work and grades that release 0.6.9 wrote still open whole.
+
+`release-0.6.9.zip` holds the real files, so never regenerate it with a later release. Its
+`write_data.py` ran under 0.6.9, and saved what that release read back in `expected.json`:
+
+    file/, rocksdb/     a store of each engine, stopped once, written to again, and then killed
+    config.kvcopy       a backup of one of the buckets
+    work.zip            a learner's archive, with that folder's .progress.json and .copied.json
+    grades.csv          a download from Canvas, a mailed archive and an instructor's own column
+
+Each TTL and ack wait has either passed or lasts a century, so today's date doesn't matter.
+"""
+
+import base64
+import csv
+import json
+import re
+import shutil
+import zipfile
+from pathlib import Path
+
+import pytest
+from msgspec.structs import asdict
+
+from kvcore.cli.app import app
+from kvcore.lab import progress, progress_file, unpack_work
+from kvcore.lesson_copies import MANIFEST, copy_lessons
+from tests.support import servers
+from tests.support.raw_client import RawClient
+from tests.support.require import require
+from tests.support.wait import eventually
+
+ARCHIVE = Path(__file__).with_name("release-0.6.9.zip")
+CONNECT = '{"headers": true, "verbose": false}'
+EDITED = ("01_put_and_get.ipynb", "my_store.py")
+
+
+@pytest.fixture
+def expected(tmp_path, monkeypatch):
+    """Extract the archive into the working directory, and return what 0.6.9 reported."""
+    monkeypatch.chdir(tmp_path)
+    shutil.unpack_archive(ARCHIVE)
+    return json.loads(Path("expected.json").read_bytes())
+
+
+def drop_volatile(fields):
+    """Drop the reply's time, a mirror's idle time and the server's name."""
+    return {key: fields[key] for key in fields.keys() - {"ts", "active", "leader"}}
+
+
+def drop_restore_time(fields):
+    """Also drop what depends on the time of a restore, such as the rest of a key's TTL."""
+    if "hdrs" in fields:
+        fields["hdrs"] = re.sub(rb"TTL: \d+", b"TTL: ", base64.b64decode(fields["hdrs"]))
+    times = {"created", "first_ts", "last_ts", "time"}
+    return drop_volatile({key: fields[key] for key in fields.keys() - times})
+
+
+def compare_replies(client, recording, normalize):
+    """Read every stream, consumer and message, and then try writes that depend on them."""
+    for subject, body, header, reply in recording["exchanges"]:
+        payload = client.request(subject, body.encode(), header.encode()).payload
+        new, old = (json.loads(it, object_hook=normalize) for it in (payload, json.dumps(reply)))
+        assert new == old, (subject, body)
+
+
+def wait_for_value(client, stream, seq):
+    reply = eventually(lambda: client.api(f"STREAM.MSG.GET.{stream}", {"seq": seq}).get("message"))
+    return base64.b64decode(reply["data"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("engine", ["file", "rocksdb"])
+def test_store_has_every_message_and_continues(expected, tmp_path, engine):
+    if engine == "rocksdb":
+        require("rocksdb")
+    with (
+        servers.running("kvcore", "--engine", engine, store=tmp_path / engine) as server,
+        RawClient(server.port, CONNECT) as client,
+    ):
+        compare_replies(client, expected[engine], drop_volatile)
+
+        client.send(b"SUB pulled 1\r\n")
+        for stream, ack_subject in expected[engine]["deliveries"].items():
+            client.send(f"PUB $JS.API.CONSUMER.MSG.NEXT.{stream}.worker pulled 1\r\n1\r\n".encode())
+            assert client.frame().reply == ack_subject  # it holds the consumer's position
+
+        for subject, copy in (("$KV.leases.holder", "KV_replica"), ("events.1", "audit")):
+            seq = json.loads(client.request(subject, b"new").payload)["seq"]
+            assert wait_for_value(client, copy, seq) == b"new"
+
+
+@pytest.mark.slow
+def test_backup_restores_every_revision(expected):
+    with (
+        servers.running("kvcore") as server,
+        RawClient(server.port, CONNECT) as client,
+    ):
+        assert app(["copy", "--from", "config.kvcopy", "--to", server.url, "config"]) == 0
+        compare_replies(client, expected["backup"], drop_restore_time)
+
+
+@pytest.fixture
+def work(expected, tmp_path, monkeypatch):
+    """Return the learner's course folder, which is still empty."""
+    (folder := tmp_path / "work").mkdir()
+    monkeypatch.setattr(progress_file, "NOTEBOOK_FOLDER", folder)
+    monkeypatch.setattr(progress_file, "_memory", {})
+    monkeypatch.delenv("KVCOURSE_PROGRESS")
+    return folder
+
+
+def compare_progress(old):
+    assert progress_file.all_exercises() == {
+        key: progress_file.ExerciseProgress(**fields) for key, fields in old["exercises"].items()
+    }
+    assert {key: progress_file.prediction(key) for key in old["predictions"]} == old["predictions"]
+    assert asdict(progress_file.score("b5")) == old["score"]
+    assert progress_file.latest_attempt() == old["latest"]
+
+
+def read_files(folder):
+    paths = (path for path in folder.rglob("*") if path.suffix in (".ipynb", ".py"))
+    return {path.relative_to(folder).as_posix(): path.read_bytes() for path in paths}
+
+
+def read_edits():
+    with zipfile.ZipFile("work.zip") as archive:
+        return {name: archive.read(name) for name in EDITED}
+
+
+def test_updated_folder_keeps_edits_and_progress(expected, work, capsys):
+    shutil.unpack_archive("work.zip", work)
+    for name in (MANIFEST, ".progress.json"):
+        shutil.copy(name, work)
+    copy_lessons(work)
+
+    assert read_files(work).items() >= read_edits().items()
+    compare_progress(expected["progress"])
+    progress("01")
+    assert "1 of 1 exercises passed" in capsys.readouterr().out
+
+
+def test_archive_restores_edits_and_progress_but_no_outdated_lesson(expected, work):
+    copy_lessons(work)
+    current = read_files(work)
+    shutil.copy("work.zip", work)
+    unpack_work()
+
+    assert read_files(work) == current | read_edits()
+    compare_progress(expected["progress"])
+
+
+def read_grades():
+    with open("grades.csv", encoding="utf-8-sig", newline="") as file:
+        return sorted(csv.DictReader(file), key=lambda row: row["platform_number"])
+
+
+@pytest.mark.usefixtures("expected")
+def test_grades_keep_every_cell():
+    rows, content = read_grades(), Path("grades.csv").read_bytes()
+    assert app(["grade"]) == 0
+    assert Path("grades.old-1.csv").read_bytes() == content
+
+    assert app(["grade", "--roster", "grades.old-1.csv"]) == 0
+    assert read_grades() == rows
