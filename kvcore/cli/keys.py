@@ -104,7 +104,8 @@ async def get(
     if raw:
         typer.echo(message.data or b"", nl=False)
         return
-    created = f" created @ {message.time.astimezone():{_TIME_FORMAT}}" if message.time else ""
+    time = getattr(message, "time", None)  # older versions of nats-py don't provide it
+    created = f" created @ {time.astimezone():{_TIME_FORMAT}}" if time else ""
     typer.echo(f"{bucket} > {key} revision: {message.seq}{created}\n")
     typer.echo(f"{_format_value(message.data or b'')}\n")
 
