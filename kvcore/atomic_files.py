@@ -1,5 +1,7 @@
 """Replace a user's file atomically, and keep numbered backups of it."""
 
+import secrets
+from collections.abc import Container
 from itertools import count
 from pathlib import Path
 
@@ -9,10 +11,10 @@ def move_to_backup(file: Path) -> Path:
     return file.rename(choose_backup_path(file))
 
 
-def choose_backup_path(file: Path) -> Path:
-    """Return the first unused name like `….old-1.ipynb`."""
+def choose_backup_path(file: Path, reserved: Container[Path] = ()) -> Path:
+    """Return the first name like `….old-1.ipynb` that is neither in use nor reserved."""
     candidates = (file.with_suffix(f".old-{n}{file.suffix}") for n in count(1))
-    return next(path for path in candidates if not path.exists())
+    return next(path for path in candidates if not path.exists() and path not in reserved)
 
 
 def write_atomically(
@@ -26,10 +28,10 @@ def write_atomically(
     Raises:
         OSError: The file cannot be written. Its previous content is intact.
     """
-    temporary = target.with_name(f".part.{target.name}")  # JupyterLite types a file by this suffix
+    # Two kernels may write the same file at once. JupyterLite types a file by its suffix.
+    temporary = target.with_name(f".part.{secrets.token_hex(4)}{target.suffix}")
     try:
-        temporary.unlink(missing_ok=True)  # a leftover would keep its own mode
-        temporary.touch(mode)
+        temporary.touch(mode, exist_ok=False)
         temporary.write_bytes(content)
         differs = back_up and target.exists() and target.read_bytes() != content
         backup = move_to_backup(target) if differs else None

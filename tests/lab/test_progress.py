@@ -1,6 +1,7 @@
 import errno
 import json
 import re
+from pathlib import Path
 
 import pytest
 
@@ -76,7 +77,9 @@ def test_save_leaves_no_temporary_files(file):
     assert [each.name for each in file.parent.iterdir()] == [".progress.json"]
 
 
-@pytest.mark.parametrize("damage", ["{", "[]", '{"version": 7}', "\x00"])
+@pytest.mark.parametrize(
+    "damage", ["{", "[]", '{"version": 7}', "\x00", pytest.param("[" * 10**6, id="deep")]
+)
 def test_corrupt_file_is_backed_up_and_reset(file, damage):
     file.parent.mkdir()
     file.write_text(damage)
@@ -98,6 +101,29 @@ def test_ignores_values_of_wrong_type(file):
     assert progress_file.prediction("01a") == ""
 
 
+def test_wrong_field_loses_no_other(file):
+    file.parent.mkdir()
+    state = {"attempts": "x", "hint": 2, "passed": "2027", "check_version": [], "later": 1}
+    score = {"survived": None, "best": 40}
+    stored = {"version": 1, "exercises": {"01a": state}, "scores": {"b5": score}}
+    file.write_text(json.dumps(stored))
+    assert progress_file.exercise("01a") == progress_file.ExerciseProgress(0, 2, "2027")
+    assert progress_file.score("b5") == progress_file.Score(best=40)
+
+
+def test_overlapping_saves_leave_a_whole_file(file, monkeypatch):
+    def write_while_another_kernel_saves(path, content):
+        monkeypatch.setattr(Path, "write_bytes", write)
+        write(path, content)
+        progress_file.save_hint("02a", 1)
+
+    write = Path.write_bytes
+    monkeypatch.setattr(Path, "write_bytes", write_while_another_kernel_saves)
+    progress_file.save_hint("01a", 2)
+    assert json.loads(file.read_text())["exercises"]["01a"]["hint"] == 2
+    assert [each.name for each in file.parent.iterdir()] == [".progress.json"]
+
+
 def test_unwritable_directory_falls_back_to_memory(tmp_path, monkeypatch):
     (tmp_path / "file").write_text("")
     monkeypatch.setenv("KVCOURSE_PROGRESS", str(tmp_path / "file" / "under" / "it"))
@@ -109,7 +135,7 @@ def test_unwritable_directory_falls_back_to_memory(tmp_path, monkeypatch):
 def test_progress_is_saved_after_full_disk_recovers(file, monkeypatch):
     progress_file.add_attempt("01a", passed=False)
     with monkeypatch.context() as full:
-        full.setattr(progress_file.json, "dump", raise_disk_full)
+        full.setattr(Path, "write_bytes", raise_disk_full)
         progress_file.add_attempt("01a", passed=False)
         progress_file.save_hint("01a", 2)
         assert progress_file.exercise("01a") == progress_file.ExerciseProgress(2, 2, "", 0)
