@@ -10,6 +10,8 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
+
 from kvcore.atomic_files import move_to_backup, write_atomically
 from kvcore.lessons import COURSE, list_learner_files, locate, notebooks, number
 
@@ -17,6 +19,8 @@ MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when
 HANDOUT_MARKER = ".handout"
 LICENSES = "LICENSE-kvcore.txt"  # in a handout, whose repository may have its own LICENSE
 WORKFLOW = ".github/workflows/classroom.yml"  # in a handout
+# What code that reads a notebook's JSON raises for any other content.
+NOTEBOOK_ERRORS = (ValueError, KeyError, TypeError, AttributeError, RecursionError)
 _TRANSFER = re.compile(r"from kvcore\.lab import [\w, ]+|(un)?pack_work\(.*\)")
 
 
@@ -56,9 +60,9 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
 
 
 def is_handout(folder: Path) -> bool:
-    """Return whether `kvcore handout` wrote a folder. Release 0.2.0 left no marker."""
-    is_legacy = (folder / WORKFLOW).exists() and (folder / MANIFEST).exists()
-    return is_legacy or (folder / HANDOUT_MARKER).exists()
+    """Return whether `kvcore handout` wrote a folder. The earliest handouts have no marker."""
+    has_handout_files = (folder / WORKFLOW).exists() and (folder / MANIFEST).exists()
+    return has_handout_files or (folder / HANDOUT_MARKER).exists()
 
 
 def reset_lesson(lesson: Path, folder: Path) -> Path | None:
@@ -73,10 +77,17 @@ def reset_lesson(lesson: Path, folder: Path) -> Path | None:
 def read_manifest(folder: Path) -> dict[str, str]:
     """Return each copied file's hash by its relative path, or {} without a valid manifest."""
     try:
-        hashes = json.loads((folder / MANIFEST).read_bytes())
-    except (FileNotFoundError, ValueError):
+        return parse_manifest((folder / MANIFEST).read_bytes())
+    except FileNotFoundError:
         return {}
-    return hashes if isinstance(hashes, dict) else {}
+
+
+def parse_manifest(content: bytes) -> dict[str, str]:
+    """Return a manifest's hashes, or {} if it is damaged, so that no file passes as unedited."""
+    try:  # msgspec's own parser rejects the escapes of a file name that isn't UTF-8
+        return msgspec.convert(json.loads(content), dict[str, str])
+    except (ValueError, RecursionError, msgspec.ValidationError):
+        return {}
 
 
 def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | None:
@@ -104,7 +115,7 @@ def _remove_update(update: Path, unedited_hash: str | None) -> None:
 
 def hash_content(content: bytes) -> str:
     """Hash only the cell sources of a notebook, so that running it does not count as an edit."""
-    with suppress(ValueError, KeyError, TypeError):  # not a notebook
+    with suppress(*NOTEBOOK_ERRORS):
         cells = json.loads(content)["cells"]
         sources = [[cell["cell_type"], "".join(cell["source"])] for cell in cells]
         content = json.dumps(sources).encode()
@@ -117,7 +128,7 @@ def hash_variants(content: bytes) -> set[str]:
     Those are the cells that pack or unpack the work, and empty ones, such as Shift+Enter appends.
     """
     variants = [content]
-    with suppress(ValueError, KeyError, TypeError):  # not a notebook
+    with suppress(*NOTEBOOK_ERRORS):
         cells = [it for it in json.loads(content)["cells"] if not _is_idle("".join(it["source"]))]
         variants.append(json.dumps({"cells": cells}).encode())
     return set(map(hash_content, variants))
@@ -131,7 +142,7 @@ def _is_idle(source: str) -> bool:
 
 def remove_outputs(content: bytes) -> bytes:
     """Return a notebook without its outputs and widget state, or any other file unchanged."""
-    with suppress(ValueError, KeyError, TypeError):  # not a notebook
+    with suppress(*NOTEBOOK_ERRORS):
         notebook = json.loads(content)
         for cell in notebook["cells"]:
             if cell["cell_type"] == "code":

@@ -11,7 +11,7 @@ from kvcore.atomic_files import write_atomically
 from kvcore.classroom.jobs import GradingReport
 from kvcore.classroom.results import OWNER_ONLY
 from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises, parse_cells
-from kvcore.lesson_copies import hash_content
+from kvcore.lesson_copies import NOTEBOOK_ERRORS, hash_content
 
 _MAX_CELLS = 200
 _STAMP = "kvcore_cells_hash"  # in the metadata, so that a notebook shows whether it was edited
@@ -73,7 +73,7 @@ def write_feedback(file: Path, content: bytes) -> Path | None:
     """Write a feedback notebook for its owner only, and return the path of a backup, if any."""
     for folder in (file.parent.parent, file.parent):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    # Releases before 0.7.0 wrote no metadata, so an edit outside Jupyter would go unnoticed.
+    # Feedback from an earlier release has no stamp, so it may hold edits made outside Jupyter.
     is_unstamped = file.exists() and _read_metadata(file) == {}
     return write_atomically(file, content, back_up=is_unstamped, mode=OWNER_ONLY)
 
@@ -81,5 +81,5 @@ def write_feedback(file: Path, content: bytes) -> Path | None:
 def _read_metadata(file: Path) -> dict[str, object] | None:
     try:
         return dict(json.loads(file.read_bytes())["metadata"])
-    except (ValueError, KeyError, TypeError):
+    except NOTEBOOK_ERRORS:
         return None

@@ -137,11 +137,21 @@ def test_lesson_that_a_failed_save_emptied_is_left_for_jupyter_to_recover(folder
     assert (work / "01_put_get.ipynb").read_text() == ""
 
 
-def test_tolerates_corrupt_manifest(folders):
+@pytest.mark.parametrize(
+    "damage", ["", "[]", '{"01_put_get.ipynb": []}', pytest.param("[" * 10**6, id="deep")]
+)
+def test_damaged_file_never_costs_an_edit(folders, damage):
     course, work = folders
     copy_lessons(work, course)
-    (work / ".copied.json").write_text("")
+    (work / ".copied.json").write_text(damage)
     assert copy_lessons(work, course) == []
+
+    for edit in ("my answer", f"{damage} "):
+        (work / ".copied.json").write_text(damage)
+        (work / "01_put_get.ipynb").write_text(edit)
+        (notice,) = copy_lessons(work, course)
+        assert "kept your edits" in notice
+        assert (work / "01_put_get.ipynb").read_text() == edit
 
 
 def test_deleted_lesson_is_restored(folders):

@@ -1,7 +1,7 @@
 """What an archive of a learner's work holds. Packing, unpacking and grading share these rules.
 
-An archive mirrors the course folder. Its root also has `progress.json` and, since 0.7.0, the
-folder's manifest, which tells the edited lessons from the others.
+An archive mirrors the course folder. Its root also has `progress.json` and the folder's manifest,
+which tells the edited lessons from the others. Readers accept an archive without either.
 """
 
 import re

@@ -28,7 +28,14 @@ from kvcore.lab.work_archive.layout import (
 )
 from kvcore.lab.work_archive.versions import list_versions
 from kvcore.lab.work_archive.zip_members import READ_ERRORS
-from kvcore.lesson_copies import HANDOUT_MARKER, LICENSES, MANIFEST, read_manifest, remove_outputs
+from kvcore.lesson_copies import (
+    HANDOUT_MARKER,
+    LICENSES,
+    MANIFEST,
+    NOTEBOOK_ERRORS,
+    read_manifest,
+    remove_outputs,
+)
 from kvcore.lessons import START_PAGE
 
 _HEADER_BYTES = 200  # more than a ZIP archive needs per file, besides two copies of its name
@@ -239,7 +246,7 @@ def _count_bytes(path: PurePosixPath, content: bytes) -> int:
 
 def _count_source(path: PurePosixPath, content: bytes) -> int:
     if path.suffix.lower() == ".ipynb":
-        with suppress(ValueError, KeyError, TypeError):  # not a notebook
+        with suppress(*NOTEBOOK_ERRORS):
             return sum(len("".join(cell["source"])) + 1 for cell in json.loads(content)["cells"])
     return len(content) if path.suffix.lower() in CODE_SUFFIXES else 0
 

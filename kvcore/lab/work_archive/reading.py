@@ -8,12 +8,12 @@ from collections import defaultdict
 from pathlib import Path, PurePosixPath
 from typing import IO
 
-from msgspec import Struct
+import msgspec
 
 from kvcore import limits
 from kvcore.lab.work_archive.layout import LESSON_NAME, PROGRESS, is_hidden, is_store
 from kvcore.lab.work_archive.zip_members import READ_ERRORS, ListedFile, list_members
-from kvcore.lesson_copies import HANDOUT_MARKER, MANIFEST
+from kvcore.lesson_copies import HANDOUT_MARKER, MANIFEST, parse_manifest
 from kvcore.lessons import EXTRAS
 
 _PROGRESS_NAMES = (PROGRESS, f".{PROGRESS}")  # the second is in a folder that was zipped by hand
@@ -23,7 +23,7 @@ _TOO_LARGE = (
 )
 
 
-class PackedWork(Struct):
+class PackedWork(msgspec.Struct):
     """The contents of an archive.
 
     Attributes:
@@ -115,9 +115,9 @@ def _read_files(files: list[ListedFile], root: PurePosixPath) -> PackedWork:
         # macOS decomposes accented letters, but code that opens the file has them composed.
         name = unicodedata.normalize("NFC", str(file.path.relative_to(root)))
         if name in _PROGRESS_NAMES:
-            work.progress.append(_parse_object(content))
+            work.progress.append(msgspec.convert(json.loads(content), dict[str, object]))
         elif file.path.name == MANIFEST:
-            work.copied_hashes.update(map(str, _parse_manifest(content).values()))
+            work.copied_hashes.update(parse_manifest(content).values())
         # The destination has its own manifest, and a marker would end its updates.
         if name not in (*_PROGRESS_NAMES, MANIFEST, HANDOUT_MARKER):
             work.files.append((PurePosixPath(name), content))
@@ -130,16 +130,3 @@ def _find_stores(files: list[ListedFile]) -> set[PurePosixPath]:
         for path in (file.path, *file.path.parents) if file.open else ():
             entries[path.parent].add(path.name)
     return {folder for folder, names in entries.items() if is_store(folder.name, names)}
-
-
-def _parse_object(content: bytes) -> dict[str, object]:
-    if not isinstance(parsed := json.loads(content), dict):
-        raise zipfile.BadZipFile("not a JSON object")
-    return parsed
-
-
-def _parse_manifest(content: bytes) -> dict[str, object]:
-    try:
-        return _parse_object(content)
-    except READ_ERRORS:  # as in the folder that it came from, it then knows no file
-        return {}

@@ -3,10 +3,9 @@
 import glob
 import re
 from collections import defaultdict
-from itertools import count
 from pathlib import Path, PurePosixPath
 
-from kvcore.atomic_files import write_atomically
+from kvcore.atomic_files import choose_backup_path, write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.work_archive.layout import ARCHIVE, LESSON_NAME, find_course_folder, summarize_paths
@@ -20,8 +19,8 @@ from kvcore.lab.work_archive.versions import (
 from kvcore.lesson_copies import hash_variants, read_manifest
 from kvcore.lessons import FLEET
 
-# The start of each hash that a course file had in a release. Archives from before 0.7.0 have no
-# manifest, and the browser's manifest doesn't know a lesson that was saved before a site update.
+# The start of each hash that a course file had in a release. An archive may have no manifest,
+# and the browser's manifest doesn't know a lesson that was saved before a site update.
 RELEASED_HASHES = Path(__file__).with_name("released_hashes.txt")
 HASH_CHARACTERS = 16
 _BACKUP_MARK = re.compile(r"(\.old-\d+)+(?=(\.[^.]*)?$)")
@@ -76,7 +75,7 @@ class _Restore:
     def __init__(self, folder: Path, work: PackedWork) -> None:
         self._folder = folder.resolve()
         self._packed = {self._folder / path for path, _ in work.files}
-        hashes = {*work.copied_hashes, *map(str, read_manifest(folder).values())}
+        hashes = {*work.copied_hashes, *read_manifest(folder).values()}
         self._unedited = {it[:HASH_CHARACTERS] for it in hashes}
         self._unedited.update(RELEASED_HASHES.read_text("ascii").split())
         self._seen_here = get_transferred(progress_file.load_progress())
@@ -104,7 +103,7 @@ class _Restore:
     def _merge(self, path: PurePosixPath, target: Path, content: bytes) -> None:
         is_backup = bool(_BACKUP_MARK.search(path.name))
         if not target.exists():
-            # The browser edition omits the fleet, and 0.6.9 made backups of unedited lessons.
+            # The browser edition omits the fleet, and a backup of an unedited lesson is clutter.
             if not ((is_backup or path.is_relative_to(FLEET)) and self._is_unedited(content)):
                 target.parent.mkdir(parents=True, exist_ok=True)
                 write_atomically(target, content)
@@ -147,8 +146,7 @@ class _Restore:
         pattern = f"{glob.escape(file.stem)}.old-*{glob.escape(file.suffix)}"
         if any(it.read_bytes() == content for it in file.parent.glob(pattern)):
             return None
-        names = (file.with_name(f"{file.stem}.old-{n}{file.suffix}") for n in count(1))
-        backup = next(it for it in names if not it.exists() and it not in self._packed)
+        backup = choose_backup_path(file, reserved=self._packed)
         write_atomically(backup, content, mode=mode)
         return backup
 
