@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 from kvcore.cluster.notebook.shell import running_ipython
 from kvcore.lab.panels import show_folded
@@ -41,20 +42,14 @@ class AnswerOutput:
             self._release()
             interaction(*arguments, **options)
 
-        # Logging handlers keep the stream objects, so replacing `sys.stderr` would miss them.
-        patches: list[tuple[object, str, object]] = [
-            (stream, "write", partial(self._write, stream.write))
-            for stream in filter(None, {sys.stdout, sys.stderr})
-        ]
-        patches.append((pdb.Pdb, "interaction", release_and_interact))
-        if (shell := running_ipython()) is not None:
-            publisher = shell.display_pub
-            patches.append((publisher, "publish", partial(self._publish, publisher.publish)))
-
-        with ExitStack() as stack:
-            for owner, name, replacement in patches:
-                stack.callback(setattr, owner, name, getattr(owner, name))
-                setattr(owner, name, replacement)
+        with patch.object(pdb.Pdb, "interaction", release_and_interact), ExitStack() as stack:
+            # Logging handlers keep the stream objects, so replacing `sys.stderr` would miss them.
+            for stream in filter(None, {sys.stdout, sys.stderr}):
+                write = partial(self._write, stream.write)
+                stack.enter_context(patch.object(stream, "write", write))
+            if (shell := running_ipython()) is not None:
+                publish = partial(self._publish, shell.display_pub.publish)
+                stack.enter_context(patch.object(shell.display_pub, "publish", publish))
             yield
 
     def show(self) -> None:

@@ -14,7 +14,8 @@ import linecache
 import reprlib
 from collections.abc import Coroutine, Iterator
 from dataclasses import is_dataclass
-from types import CodeType, FrameType, FunctionType, TracebackType
+from traceback import walk_tb
+from types import CodeType, FrameType, FunctionType
 
 from msgspec import Struct
 
@@ -56,7 +57,7 @@ def extract_from_error(error: BaseException, files: Files) -> list[FrameLocation
     """
     fallback: list[FrameLocation] = []
     for cause in walk_causes(error):
-        stack = list(_walk_traceback(cause.__traceback__))
+        stack = list(walk_tb(cause.__traceback__))
         learner_frames = [entry for entry in stack if entry[0].f_code.co_filename in files]
         if learner_frames:
             return learner_frames
@@ -121,12 +122,6 @@ def format_stack(stack: list[FrameLocation]) -> tuple[str, ...]:
 def format_error_line(error: BaseException, files: Files) -> str:
     """Format the innermost line of learner code in a traceback, or return "" if there is none."""
     return format_innermost(extract_from_error(error, files))
-
-
-def _walk_traceback(traceback: TracebackType | None) -> Iterator[FrameLocation]:
-    while traceback is not None:
-        yield traceback.tb_frame, traceback.tb_lineno
-        traceback = traceback.tb_next
 
 
 def _format_line(frame: FrameType, number: int) -> str:
