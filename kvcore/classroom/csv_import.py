@@ -1,4 +1,4 @@
-"""Import the `grades.csv` in which releases before 0.7.0 kept their results."""
+"""Import a `grades.csv` that has no store beside it, such as one from an earlier release."""
 
 import re
 from itertools import count

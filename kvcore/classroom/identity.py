@@ -52,7 +52,7 @@ def resolve_student(
                 f"No student is called {wanted}. Pass the ID or the number that the table shows, "
                 "or a --roster that lists the student."
             )
-        # An earlier release may have stored another form of the name.
+        # An imported row may have another form of the name.
         is_settled = called and (called.number or called.source != IMPORTED or called in listed)
         student = called if called and is_settled else Student(wanted)
     if any(student.key == other.key for other in known):

@@ -1,7 +1,7 @@
 """Find the student ID that selected the builds to which an answer of lesson 13 refers.
 
-An answer states it under the key "student". Notebooks before 0.7.0 have no such key, so the few
-IDs that their authors can have used are tried in turn.
+An answer states it under the key "student". A notebook from an earlier release has no such key, so
+the few IDs that its author can have used are tried in turn.
 """
 
 import os
