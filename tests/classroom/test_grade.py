@@ -75,6 +75,7 @@ def test_grades_mixed_class():
     submit("inherits", ["class Store(NaiveStore): pass"])
     submit("looping", [LOOPING_STORE])
     helper = read_solution("b1b").replace("Store", "Base")
+    submit("rebinds", ["def Store(): return Base()", helper, "Base = 5"])
     submit("rearranged", ["class Store(Base): pass", *blank[:0:-1], helper, helper, "def ("])
     folder = submit("zipped", solved).parent
     shutil.make_archive(str(folder), "zip", folder)
@@ -89,6 +90,7 @@ def test_grades_mixed_class():
         "inherits": ("0", "0", "b1: uses solutions"),
         "looping": ("0", "0", "ok"),
         "rearranged": ("1", "1", "ok"),
+        "rebinds": ("1", "1", "ok"),
         "zipped": ("1", "1", "ok"),
     }
     feedback = nbformat.read(Path("feedback/exits", LESSON.name), as_version=4)
