@@ -38,7 +38,7 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
     """
     if is_handout(folder):
         return []
-    folder.mkdir(parents=True, exist_ok=True)
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # classmates may share this machine
     copied_hashes = read_manifest(folder)
     messages = []
     for source in list_learner_files(course):

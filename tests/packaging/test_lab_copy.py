@@ -2,6 +2,7 @@
 
 import errno
 import json
+import os
 import re
 import shutil
 from pathlib import Path
@@ -30,6 +31,13 @@ def test_first_copy_includes_all_lessons(folders):
         "00_start_here.ipynb",
         "01_put_get.ipynb",
     ]
+
+
+@pytest.mark.skipif(os.name == "nt", reason="Windows has no such modes")
+def test_only_the_learner_can_open_a_new_folder(folders):
+    course, work = folders
+    copy_lessons(work, course)
+    assert work.stat().st_mode & 0o777 == 0o700
 
 
 def test_linked_files_are_copied(tmp_path):
