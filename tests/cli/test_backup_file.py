@@ -129,6 +129,24 @@ def test_bad_field_is_refused_before_any_message_is_read(read):
 
 
 @pytest.mark.parametrize(
+    ("settings", "headers", "expected"),
+    [
+        ({}, {}, [3, 4, 5, 6]),
+        ({"max_msgs_per_subject": 1}, {}, [4, 6]),
+        ({"max_msgs_per_subject": 2}, {}, [4, 5, 6]),
+        ({"allow_rollup_hdrs": True}, {"Nats-Rollup": "sub"}, [4, 6]),
+        ({"allow_rollup_hdrs": True}, {"Nats-Rollup": "ALL"}, [6]),
+        ({}, {"Nats-Rollup": "all"}, [3, 4, 5, 6]),
+    ],
+)
+def test_skips_revisions_that_were_replaced_during_the_backup(read, settings, headers, expected):
+    entries = [ENTRY | {"seq": seq, "key": key} for seq, key in enumerate("abaa", 3)]
+    entries[-1]["headers"] = headers
+    *_, messages = read(encode(HEADER | {"config": CONFIG | settings}, *entries, TRAILER))
+    assert [message.seq for message in messages] == expected
+
+
+@pytest.mark.parametrize(
     ("limit", "cause"),
     [("MAX_ENCODED_MESSAGE_BYTES", "line 2 has more than"), ("MAX_BACKUP_FIELDS_BYTES", "line 2")],
 )
