@@ -89,6 +89,23 @@ def test_environment_values_are_trimmed_and_may_refer_to_each_other(load):
         load(text, A="\n")
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "authorization { token: $A }",
+        "authorization { user: ann, password: $A }",
+        "authorization { user: $A, password: $A }",
+        "SECRET: $A, authorization { users: [{ user: ann, pass: $SECRET }] }",
+        "accounts { APP { users: [{ user: ann, password: $A }] } }",
+    ],
+)
+def test_empty_environment_variable_does_not_turn_a_secret_off(load, text):
+    with pytest.raises(SettingsError, match="password or token is empty"):
+        load(text, A="")
+    settings = load(text, A='""')
+    assert not any([settings.token, *(user.password for user in settings.users)])
+
+
 def test_tls_extends_the_default_time_to_authenticate(load):
     tls = "tls { cert_file: c, key_file: k, ca_file: a, timeout: %d }"
     assert load(tls % 0).tls.timeout == 2 * SECOND_NS

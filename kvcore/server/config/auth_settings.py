@@ -33,6 +33,7 @@ from kvcore.node.config import NkeyUser, User
 from kvcore.server.config.conf import (
     ConfError,
     ConfigEntry,
+    EmptyVariable,
     Line,
     OptionReader,
     SettingsBuilder,
@@ -72,8 +73,8 @@ def _read_authorization(builder: SettingsBuilder, entry: ConfigEntry) -> None:
     if "timeout" in block:
         builder.values["auth_timeout"] = as_duration(block["timeout"])
 
-    for key in ("user", "password", "token"):
-        if key in block and not as_text(block[key]):  # as in nats-server, empty means unset
+    for key, read in (("user", as_text), ("password", _read_secret), ("token", _read_secret)):
+        if key in block and not read(block[key]):  # as in nats-server, empty means unset
             del block[key]
     if "password" in block and "user" not in block:
         is_variable = block["password"].used and "users" in block
@@ -219,6 +220,9 @@ def _read_user(entry: ConfigEntry, default: Permissions | None) -> User | NkeyUs
 
 
 def _read_secret(entry: ConfigEntry) -> str:
+    if isinstance(entry.value, EmptyVariable):
+        problem = "the environment variable of this password or token is empty"
+        raise ConfError(entry.line, f'{problem}: set it, or put "" in it to require none')
     secret = as_text(entry)
     if problem := find_hash_problem(secret):
         raise ConfError(entry.line, problem)

@@ -78,6 +78,12 @@ class _Quoted(str):
     __slots__ = ()
 
 
+class EmptyVariable(str):
+    """The value of an empty environment variable, which must not turn a password or token off."""
+
+    __slots__ = ()
+
+
 _Scopes: TypeAlias = list[dict[str, ConfigEntry]]  # the enclosing blocks, innermost first
 
 _SIZE = re.compile(r"([-+]?[0-9]+)(?:([kmgtpe])(b|ib?)?)?")
@@ -305,7 +311,7 @@ class _ConfigParser:
         text = self._text = self._text.strip()  # a secret often ends with a newline
         is_reference = text.startswith("$") and text[1:] in self._environment
         if not (is_reference or text.startswith(("[", "{", '"', "'"))):
-            return self._check_length(text)
+            return self._check_length(text) or EmptyVariable()
 
         # Taken as plain text, a list of denied subjects would match nothing.
         value = self._read_value(scopes)
