@@ -5,8 +5,8 @@
 #   docker compose -f docker/compose.nats.yaml up -d
 #   docker compose -f docker/compose.nats.yaml down       -v deletes the data, too
 #
-# By default, nats-server acks before fsync and syncs every two minutes. Set NATS_SYNC=always before
-# `up` to fsync before each ack. docker/README.md explains how to run without an image registry.
+# These servers fsync before each ack. NATS_SYNC=2m selects nats-server's own default, which acks
+# first. docker/README.md explains how to run without an image registry.
 
 name: kvcore-nats
 
@@ -14,7 +14,7 @@ x-server: &server
   image: ${NATS_IMAGE:-nats:2.15.2-scratch}
   restart: unless-stopped
   environment: # read by nats.conf, which needs the inner quotes
-    NATS_SYNC: '"${NATS_SYNC:-2m}"'
+    NATS_SYNC: '"${NATS_SYNC:-always}"'
     NATS_PASSWORD: '"${NATS_PASSWORD:?set an alphanumeric password}"'
     NATS_ROUTES: '["nats://peer:${NATS_PASSWORD}@peer-nats1:6222", "nats://peer:${NATS_PASSWORD}@peer-nats2:6222", "nats://peer:${NATS_PASSWORD}@peer-nats3:6222"]'
   read_only: true

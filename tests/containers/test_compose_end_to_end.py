@@ -101,7 +101,7 @@ def test_jupyterlab_requires_token_reaches_servers_and_runs_part_one(
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("sync", ["", "always"])
+@pytest.mark.parametrize("sync", ["", "2m"])
 def test_compose_nats_cluster_survives_server_failure(tmp_path: Path, sync: str) -> None:
     require("go")
     client = connect()
