@@ -1,5 +1,6 @@
 """Update the option tables in docs/configuration.md from kvcore/server/config/options.py."""
 
+from collections import defaultdict
 from pathlib import Path
 
 from kvcore.server.config.options import SECTIONS, Option
@@ -16,17 +17,26 @@ def render_page() -> str:
             "",
             f"### {section}",
             "",
-            "| option and aliases | status | note |",
+            "| options (aliases) | status | note |",
             "|---|---|---|",
         ]
-        lines += map(_render_row, options)
+        rows = defaultdict(list)
+        for option in options:
+            rows[option.status, _render_note(option)].append(_render_names(option))
+        lines += (
+            f"| {', '.join(row)} | {status} | {note} |" for (status, note), row in rows.items()
+        )
     return "\n".join(lines) + "\n"
 
 
-def _render_row(option: Option) -> str:
-    names = ", ".join(f"`{name}`" for name in option.names)
+def _render_names(option: Option) -> str:
+    name, *aliases = (f"`{name}`" for name in option.names)
+    return f"{name} ({', '.join(aliases)})" if aliases else name
+
+
+def _render_note(option: Option) -> str:
     link = option.section and f"see [{option.section}](#{option.section.replace(' ', '-')})"
-    return f"| {names} | {option.status} | {'; '.join(filter(None, (option.note, link)))} |"
+    return "; ".join(filter(None, (option.note, link)))
 
 
 if __name__ == "__main__":
