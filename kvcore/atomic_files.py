@@ -1,5 +1,6 @@
 """Replace a user's file atomically, and keep numbered backups of it."""
 
+import os
 import secrets
 from collections.abc import Container
 from itertools import count
@@ -33,6 +34,8 @@ def write_atomically(
     try:
         temporary.touch(mode, exist_ok=False)
         temporary.write_bytes(content)
+        with temporary.open("ab") as file:
+            os.fsync(file.fileno())  # or a power cut could keep the rename and lose the content
         differs = back_up and target.exists() and target.read_bytes() != content
         backup = move_to_backup(target) if differs else None
         temporary.replace(target)

@@ -1,5 +1,6 @@
 import errno
 import json
+import os
 import re
 from pathlib import Path
 
@@ -122,6 +123,17 @@ def test_overlapping_saves_leave_a_whole_file(file, monkeypatch):
     progress_file.save_hint("01a", 2)
     assert json.loads(file.read_text())["exercises"]["01a"]["hint"] == 2
     assert [each.name for each in file.parent.iterdir()] == [".progress.json"]
+
+
+def test_new_progress_is_fsynced_before_it_replaces_the_old(file, monkeypatch):
+    progress_file.save_hint("01a", 1)
+    old, synced = file.read_bytes(), []
+    monkeypatch.setattr(os, "fsync", lambda it: synced.append((os.fstat(it), file.read_bytes())))
+    progress_file.save_hint("01a", 2)
+    new = file.stat()
+    assert [(it.st_ino, it.st_size, text) for it, text in synced] == [
+        (new.st_ino, new.st_size, old)
+    ]
 
 
 def test_unwritable_directory_falls_back_to_memory(tmp_path, monkeypatch):
