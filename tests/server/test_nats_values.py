@@ -212,8 +212,17 @@ def test_anonymous_clients_need_a_file_with_only_the_system_account(load):
     assert not load(SYSTEM.replace("$SYS", "APP {}, $SYS")).allows_anonymous
 
 
-def test_empty_login_flags_keep_the_users_of_the_file(load):
-    assert load(GUEST, "--user", "", "--pass", "").users == load(GUEST).users
+@pytest.mark.parametrize(
+    ("argv", "flag"),
+    [
+        (["--user", "", "--pass", ""], "--user"),
+        (["--user", "a", "--pass", ""], "--pass"),
+        (["--auth", ""], "--auth"),
+    ],
+)
+def test_empty_login_flag_is_refused(load, argv, flag):
+    with pytest.raises(SettingsError, match=f"{flag} is empty"):
+        load("authorization { token: secret }", *argv)
 
 
 @pytest.mark.parametrize(

@@ -211,17 +211,20 @@ def _apply_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, obje
 
 
 def _apply_login_flags(flag_values: dict[str, flags.FlagValue], values: dict[str, object]) -> None:
-    has_password = "password" in flag_values
+    for key, flag in (("user", "--user"), ("password", "--pass"), ("token", "--auth")):
+        if flag_values.get(key) == "":  # an unset shell variable must not turn a login off
+            raise SettingsError(f"{flag} is empty: give it a value, or omit it")
+
     user, password = str(flag_values.pop("user", "")), str(flag_values.pop("password", ""))
     token = str(flag_values.get("token", ""))
     if problem := find_hash_problem(password) or find_hash_problem(token):
         raise SettingsError(f"--pass or --auth: {problem}")
-    if (user and not has_password) or (password and not user):
-        raise SettingsError('--user and --pass must be set together; --pass "" sets no password')
+    if bool(user) != bool(password):
+        raise SettingsError("--user and --pass must be set together")
 
-    if user or "token" in flag_values:
+    if user or token:
         values.pop("allows_anonymous", None)  # credentials in flags apply to all clients
-    if user:  # an empty one, from an unset shell variable, must not replace the file's users
+    if user:
         values["users"] = (User(user, password),)
         values.pop("needs_sole_login", None)
 
