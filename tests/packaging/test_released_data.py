@@ -22,9 +22,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import asdict
 
+from kvcore.classroom.submissions import Submission, list_files
 from kvcore.cli.app import app
 from kvcore.lab import progress, progress_file, unpack_work
 from kvcore.lesson_copies import MANIFEST, copy_lessons
+from kvcore.lessons import find_lesson
 from tests.support import servers
 from tests.support.raw_client import RawClient
 from tests.support.require import require
@@ -149,6 +151,17 @@ def test_archive_restores_edits_and_progress_but_no_outdated_lesson(expected, wo
 
     assert read_files(work) == current | read_edits()
     compare_progress(expected["progress"])
+
+
+@pytest.mark.usefixtures("expected")
+def test_grader_prefers_an_answered_copy_to_the_releases_untouched_lesson():
+    lesson = find_lesson("03")
+    with zipfile.ZipFile("work.zip", "a") as archive:
+        answered = archive.read(lesson.name).replace(b'"    ..."', b'"    return 42"')
+        archive.writestr(f"{lesson.stem}-Copy1.ipynb", answered)
+    selected = Submission(list_files(Path("work.zip"))).select(lesson)
+    assert any("return 42" in cell.source for cell in selected.cells)
+    assert selected.unused == []
 
 
 def read_grades():
