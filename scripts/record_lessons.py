@@ -1,6 +1,6 @@
-"""Record the hashes of the course's files at a release, so that `unpack_work` knows them later."""
+"""Record the hashes of the course's files at a release, so that later releases recognize them."""
 
-from kvcore.lab.work_archive.unpacking import HASH_CHARACTERS, RELEASED_HASHES
+from kvcore.lab.work_archive.released_hashes import HASH_CHARACTERS, RELEASED_HASHES
 from kvcore.lesson_copies import hash_content
 from kvcore.lessons import COURSE, list_learner_files
 

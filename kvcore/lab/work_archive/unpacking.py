@@ -10,6 +10,7 @@ from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
 from kvcore.lab.work_archive.layout import ARCHIVE, LESSON_NAME, find_course_folder, summarize_paths
 from kvcore.lab.work_archive.reading import PackedWork, read_work
+from kvcore.lab.work_archive.released_hashes import is_released
 from kvcore.lab.work_archive.versions import (
     drop_earlier_predictions,
     fingerprint,
@@ -19,10 +20,6 @@ from kvcore.lab.work_archive.versions import (
 from kvcore.lesson_copies import hash_variants, read_manifest
 from kvcore.lessons import FLEET
 
-# The start of each hash that a course file had in a release. An archive may have no manifest,
-# and the browser's manifest doesn't know a lesson that was saved before a site update.
-RELEASED_HASHES = Path(__file__).with_name("released_hashes.txt")
-HASH_CHARACTERS = 16
 _BACKUP_MARK = re.compile(r"(\.old-\d+)+(?=(\.[^.]*)?$)")
 
 
@@ -75,9 +72,7 @@ class _Restore:
     def __init__(self, folder: Path, work: PackedWork) -> None:
         self._folder = folder.resolve()
         self._packed = {self._folder / path for path, _ in work.files}
-        hashes = {*work.copied_hashes, *read_manifest(folder).values()}
-        self._unedited = {it[:HASH_CHARACTERS] for it in hashes}
-        self._unedited.update(RELEASED_HASHES.read_text("ascii").split())
+        self._copied_hashes = {*work.copied_hashes, *read_manifest(folder).values()}
         self._seen_here = get_transferred(progress_file.load_progress())
         self._seen_there = set().union(*map(get_transferred, work.progress))
 
@@ -135,7 +130,8 @@ class _Restore:
         self._replaced.append(path)
 
     def _is_unedited(self, content: bytes) -> bool:
-        return any(it[:HASH_CHARACTERS] in self._unedited for it in hash_variants(content))
+        hashes = hash_variants(content)
+        return not self._copied_hashes.isdisjoint(hashes) or is_released(hashes)
 
     def _back_up(self, file: Path, content: bytes, mode: int) -> Path | None:
         """Write a new backup and return it, unless one already has this content.
