@@ -81,6 +81,18 @@ def test_port_in_use_gets_one_sentence():
     assert "FLEET_ARGS=--port=0" in sentence
 
 
+def test_rollout_command_explains_a_mistake(monkeypatch):
+    mistakes = {'{"version": 3}': "must have version, timeout", json.dumps(CONFIG): "no bucket"}
+    with running("kvcore") as server:
+        monkeypatch.setenv("NATS_URL", f"nats://127.0.0.1:{server.port}")
+        for config, expected in mistakes.items():
+            command = [sys.executable, str(HOME / "rollout.py"), config]
+            result = subprocess.run(command, capture_output=True, text=True, check=False)
+            assert result.returncode
+            assert expected in result.stderr
+            assert "Traceback" not in result.stderr
+
+
 def test_dashboard_rejects_requests_without_its_secret(example):
     press = b'{"do": "restart"}'
     for path, body in (("/", None), ("/state", press), (f"/{'0' * 32}/state", press)):

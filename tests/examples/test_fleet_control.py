@@ -1,15 +1,16 @@
 """The fleet dashboard's status is that of the newest rollout, in any order of button presses."""
 
 import asyncio
+import json
 import runpy
 from unittest.mock import Mock
 
 import pytest
 
 from kvcore.cluster import run_isolated
-from tests.support.fleet_example import CONFIG, HOME
+from tests.support.fleet_example import CONFIG, HOME, RELEASE
 
-SETTLED_SECONDS = 30  # longer than any rollout
+SETTLED_SECONDS = 20  # longer than any rollout
 
 
 class Dashboard:
@@ -17,8 +18,16 @@ class Dashboard:
 
     def __init__(self, modules, cluster):
         self.modules, self.cluster = modules, cluster
-        self.monitor = Mock(**{"check_stage.return_value": True})
+        self.monitor = Mock(check_stage=self.check_stage)
         self.statuses = []
+        self.health = True  # of every stage
+
+    @property
+    def has_quorum(self):
+        return all(server.status == "up" for server in self.cluster.servers)
+
+    def check_stage(self, _version, _share):
+        return self.health if self.has_quorum else None
 
     async def play(self, script):
         js = (await self.cluster.connect(server="n1")).jetstream(timeout=1)
@@ -35,16 +44,10 @@ class Dashboard:
         return release["stable"]["version"], [text for press in presses if (text := press.result())]
 
     async def poll(self):
-        async def follow():
-            while True:
-                self.control.follow((await self.modules["fetch_latest"](self.kv))[0])
-                await asyncio.sleep(0.25)
-
         async with asyncio.TaskGroup() as group:
-            group.create_task(follow())
+            group.create_task(self.control.follow(on_change=Mock()))
             while True:
-                has_quorum = all(server.status == "up" for server in self.cluster.servers)
-                status = self.control.describe(has_quorum=has_quorum).partition(": the bucket")[0]
+                status = self.control.describe(has_quorum=self.has_quorum)
                 if self.statuses[-1:] != [status]:
                     self.statuses.append(status)
                 await asyncio.sleep(0.1)
@@ -57,6 +60,26 @@ class Dashboard:
 
     async def terminal(self):
         await self.modules["rollout"](self.kv, self.monitor, CONFIG, "ann")
+
+    async def reuse_version(self):
+        with pytest.raises(ValueError, match="v7 is the stable version"):
+            await self.modules["rollout"](self.kv, self.monitor, CONFIG | {"cache_mb": 300}, "ann")
+
+    async def canary_by_hand(self):  # with the stable version's number
+        canary = {"next": CONFIG | {"cache_mb": 300}, "share": 5}
+        await self.kv.put("release", json.dumps(RELEASE | canary).encode())
+
+    async def put_invalid(self):
+        await self.kv.put("release", b'{"half": "a release"}')
+
+    async def delete(self):
+        await self.kv.delete("release")
+
+    async def purge(self):
+        await self.kv.purge("release")
+
+    async def silence(self):
+        self.health = None
 
     async def terminal_back(self):
         await self.modules["roll_back"](self.kv, "ann")
@@ -71,10 +94,15 @@ class Dashboard:
 
 
 V2, V3, V7 = (f"v{version} is being rolled out." for version in (2, 3, 7))
-WAITING = "v2 is waiting for a quorum"
-REFUSED = "No new rollout was started, because {} was still in progress.".format
+WAITING = "{} is waiting for a quorum: the bucket has no leader.".format
+STOPPED = '{} has stopped: {}. Press "roll back" to end it.'.format
+INVALID = STOPPED("v2", "the key holds no valid release")
+NO_RELEASE = "The key holds no valid release, so each service keeps its last one."
+FIRST = "v1 is the stable version. Choose what to roll out."
+REFUSED = "No new rollout was started, because {} had not ended.".format
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "statuses", "stable", "remarks"),
     [
@@ -86,15 +114,37 @@ REFUSED = "No new rollout was started, because {} was still in progress.".format
         ([("good", 5), ("back", 0)], [V2, "v2: done."], 2, ["There is no rollout to roll back."]),
         (
             [("kill", 1), ("good", 3), ("good", 3), ("restart", 0)],
-            [WAITING, V2, "v2: done."],
+            [WAITING("v2"), V2, "v2: done."],
             2,
             [REFUSED("v2")],
         ),
         (
             [("kill", 1), ("good", 3), ("back", 3), ("good", 3), ("restart", 0)],
-            [WAITING, "The rollback is waiting for a quorum", "v2: canceled."],
+            [WAITING("v2"), WAITING("The rollback")],
             1,
-            [REFUSED("a rollback")],
+            ["Canceled v2.", REFUSED("a rollback")],
+        ),
+        (
+            [("good", 0.3), ("kill", 20), ("restart", 0)],
+            [V2, WAITING("v2"), V2, "v2: done."],
+            2,
+            [],
+        ),
+        ([("silence", 0), ("good", 0)], [V2, "v2: rolled back."], 1, []),
+        (
+            [("good", 0.3), ("put_invalid", 2), ("good", 1), ("back", 0)],
+            [V2, INVALID, "v2: rolled back."],
+            1,
+            [REFUSED("v2")],
+        ),
+        ([("good", 0.3), ("delete", 2), ("back", 0)], [V2, INVALID, "v2: rolled back."], 1, []),
+        ([("good", 0.3), ("purge", 2), ("good", 0)], [V2, NO_RELEASE, V3, "v3: done."], 3, []),
+        ([("terminal", 3), ("terminal", 3), ("reuse_version", 0)], [V7, "v7: done."], 7, []),
+        (
+            [("canary_by_hand", 35), ("back", 0)],
+            [V7, STOPPED("v7", "no operator advances it"), "v7: rolled back."],
+            7,
+            [],
         ),
     ],
 )
@@ -105,6 +155,6 @@ def test_status_is_that_of_the_newest_rollout(script, statuses, stable, remarks,
     async def play(cluster):
         dashboard = Dashboard(modules, cluster)
         result = await dashboard.play(script)
-        return [each for each in dashboard.statuses if not each.startswith("Choose")], *result
+        return [each for each in dashboard.statuses if each != FIRST], *result
 
     assert run_isolated(play, seed=1, servers=3) == (statuses, stable, remarks)
