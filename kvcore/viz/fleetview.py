@@ -22,8 +22,9 @@ from kvcore.viz.scale import round_step
 from kvcore.viz.svg import WIDTH, Canvas, Labels
 from kvcore.viz.text_width import width
 
-_LEFT, _NAME_WIDTH, _RIGHT, _TOP, _ROW = 16, 34, 16, 70, 16
-_BASELINES = (44, 58)  # of the event labels
+_LEFT, _NAME_WIDTH, _RIGHT, _ROW = 16, 34, 16, 16
+_FIRST_BASELINE, _LABEL_HEIGHT = 44, 14  # of the event labels
+_MIN_LABEL_ROWS, _MAX_LABEL_ROWS = 2, 12
 _MAX_TICKS = 8
 _CRASHED = "watcher crashed"
 _ROW_NOTE = "one row per service"
@@ -80,9 +81,12 @@ def fleet_view(
 
     canvas.text(_LEFT, 22, title, "big")
     rules = sorted(_to_x(seconds, scale) for seconds in event_labels)
-    bottom = float(_TOP + len(runs) * _ROW)
+    # A draft finds out how many rows the labels need.
+    label_rows = _draw_events(Canvas(canvas.width), event_labels, scale, _MAX_LABEL_ROWS, 0)
+    top = _FIRST_BASELINE + label_rows * _LABEL_HEIGHT - 2
+    bottom = float(top + len(runs) * _ROW)
     for row, (name, history) in enumerate(runs.items()):
-        y = _TOP + row * _ROW
+        y = top + row * _ROW
         canvas.text(_LEFT, y + 11, name, "small")
         for run, end in _pair_with_end_times(history, until):
             _draw_run(
@@ -91,7 +95,7 @@ def fleet_view(
         if name in crashes:
             _draw_crash(canvas, (_to_x(crashes[name], scale), _to_x(until, scale)), y)
 
-    _draw_events(canvas, event_labels, scale, bottom)
+    _draw_events(canvas, event_labels, scale, label_rows, bottom)
     bottom = _draw_faults(canvas, fault_spans, scale, bottom)
     _draw_axis(canvas, until, scale, bottom)
     bottom = _draw_legend(canvas, runs, versions, bottom + 40, has_crashes=bool(crashes))
@@ -168,12 +172,17 @@ def _draw_crash(canvas: Canvas, span: tuple[float, float], y: float) -> None:
     canvas.text(left, y + 11, "✗", "bold", text_anchor="middle")
 
 
-def _draw_events(canvas: Canvas, events: Mapping[float, str], scale: float, bottom: float) -> None:
+def _draw_events(
+    canvas: Canvas, events: Mapping[float, str], scale: float, rows: int, bottom: float
+) -> int:
+    """Draw each event's line, and its label in one of `rows` rows. Return the rows needed."""
     labels = Labels(canvas, _LEFT + _NAME_WIDTH, canvas.width - _RIGHT)
+    baselines = [_FIRST_BASELINE + row * _LABEL_HEIGHT for row in reversed(range(rows))]
     for seconds, label in events.items():
         x = _to_x(seconds, scale)
-        canvas.line(x, _BASELINES[-1] + 4, x, bottom, "ink-edge dotted")
-        labels.place(x, _BASELINES[::-1], label, required=False)  # the table has them all
+        canvas.line(x, baselines[0] + 4, x, bottom, "ink-edge dotted")
+        labels.place(x, baselines, label, required=False)  # the table has them all
+    return max(_MIN_LABEL_ROWS, len(labels.occupied))
 
 
 def _draw_faults(

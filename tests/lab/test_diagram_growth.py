@@ -159,7 +159,8 @@ def draw_long_label(size):
 
 def draw_fleet(size):
     runs = {"a": [Run(n, str(n)) for n in range(size)]}
-    return fleet_view(runs, until=size, title="", events=dict.fromkeys(range(size), "rollout"))
+    events = dict.fromkeys(range(size), "an invalid release")  # both sizes fill every row of labels
+    return fleet_view(runs, until=size, title="", events=events)
 
 
 DIAGRAMS = {
