@@ -41,8 +41,10 @@ with --into, and move the stream with `kvcore copy` (docs/clusters.md).
 _WARNING = """
 {lost} will be removed from the cluster.
 Recent writes that did not reach this server will be lost, even if they were acknowledged.
-Continue only if the cluster has permanently lost its quorum. If one of those servers returns
-with its old disk, the new cluster rejects it. Keep every such disk: it may hold missing data.
+Continue only if the cluster has permanently lost its quorum, which this command can't check.
+If those servers still have a quorum, you get two clusters that both acknowledge writes.
+If one of them returns with its old disk, the new cluster rejects it. Keep every such disk: it may
+hold missing data.
 """
 _RESUME_NOTICE = """
 {server} is already the only member. This run completes any interrupted recovery.

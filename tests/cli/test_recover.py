@@ -59,6 +59,7 @@ def test_prints_summary_and_requires_confirmation(store, capsys, monkeypatch):
     output = capsys.readouterr().out
     assert re.search(r"KV_x  3 messages, last written at 2026-01-01T00:00:\d\d", output)
     assert "a, c will be removed from the cluster" in output
+    assert "two clusters that both acknowledge writes" in output
     assert output.endswith("[y/N] nothing was changed\n")
     assert members(store) == ("a", "b", "c")
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"y\n"), encoding="utf-8"))

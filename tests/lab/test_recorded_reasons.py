@@ -144,6 +144,7 @@ def test_faults_that_no_schedule_injects_are_named():
         await cluster.disconnect(cluster.clients[0])
         cluster.swap("n1", advance_commit=min).undo()
         await cluster.remove_server("n2")
+        await cluster.partition(["n3"])
         await cluster.recover("n3")
 
     assert set(list_texts(record(inject)[0])) >= {
