@@ -24,6 +24,7 @@ from typing import Any, Never
 
 from kvcore.cluster.base import BaseCluster
 from kvcore.cluster.no_servers import NoServers
+from kvcore.cluster.notebook.shell import current_scope
 from kvcore.cluster.remote import NatsCluster
 from kvcore.cluster.simulated import SimulatedCluster
 
@@ -83,14 +84,22 @@ class Cluster(BaseCluster):
         """Start real servers for `shell`, leaving the current cluster open.
 
         They run nats-server if KVCORE_BACKEND selects a NATS backend, and kvcore otherwise.
+        Each call closes the servers of the previous call, so that a cell can be run again. To keep
+        several, use `Cluster.processes(auxiliary=True)`.
 
         Example:
             >>> terminal = Cluster.auxiliary()
             >>> terminal.shell("nats kv add flags")
         """
-        if get_backend_name() in ("nats", "nats-processes"):
-            return Cluster.nats_processes(servers, auxiliary=True)
-        return Cluster.processes(servers, auxiliary=True)
+        is_nats = get_backend_name() in ("nats", "nats-processes")
+        cluster = (Cluster.nats_processes if is_nats else Cluster.processes)(
+            servers, auxiliary=True
+        )
+        scope = current_scope()
+        if scope.auxiliary is not None:
+            scope.auxiliary.close()
+        scope.auxiliary = cluster
+        return cluster
 
     @staticmethod
     def sim(servers: int = 1, seed: int = 1, **options: Any) -> BaseCluster:
