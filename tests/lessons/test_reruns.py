@@ -1,7 +1,8 @@
 """A lesson's explanations hold with other seeds and when cells run twice.
 
-No `outcome` call may report a result that the text does not explain. Every cluster's seed is
-replaced, unless its line has a comment that contains the word "seed".
+No `outcome` call may report a result that the text does not explain, and a cell's second run must
+print the same as its first, unless `HARMLESS_CHANGES` lists it. Every cluster's seed is replaced,
+unless its line has a comment that contains the word "seed".
 """
 
 import re
@@ -9,14 +10,25 @@ import re
 import nbformat
 import pytest
 
-from kvcore.lessons import find_lesson
+from kvcore.lessons import find_lesson, number
 from tests.support.lesson_files import read
 from tests.support.measurements import find_problems
-from tests.support.notebook import run
+from tests.support.notebook import run, text
 from tests.support.require import require_for
 from tests.support.seeds import sample_notebooks
 
 SEED = re.compile(r"(Cluster\.\w+\([^#\n]*\bseed=)\d+(?!.*#.*\bseed\b)")
+
+# The cells whose second run prints something else, of which the text below them is still true.
+HARMLESS_CHANGES = {
+    "02": {"entries", "limit"},  # higher revisions
+    "06": {"again"},  # one more put by each client
+    "08": {"purge"},  # the tombstone has a higher revision
+    "11": {"player"},  # one more put
+    "12": {"refill"},  # higher revisions
+    "14": {"release"},  # Bo's lease has a higher revision
+    "15": {"recover"},  # the next put gets a higher revision, which is still a reused one
+}
 
 
 def read_with_seed(path, seed):
@@ -28,17 +40,22 @@ def read_with_seed(path, seed):
     return notebook
 
 
+def copy_cell(cell):
+    return nbformat.v4.new_code_cell(cell.source, id=f"{cell.id}-again", metadata=cell.metadata)
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("path", sample_notebooks("02", "03", serial_if_real=True))
+@pytest.mark.parametrize("path", sample_notebooks("12", "15", serial_if_real=True))
 def test_the_text_holds_with_another_seed_and_every_cell_run_twice(path):
     notebook = read_with_seed(path, 2)
-    twice = []
-    for cell in notebook.cells:
-        twice.append(cell)
-        if cell.cell_type == "code":
-            twice.append(nbformat.v4.new_code_cell(cell.source, id=f"{cell.id}-again"))
-    notebook.cells = twice
-    assert find_problems(path, run(notebook)) == []
+    code = [cell for cell in notebook.cells if cell.cell_type == "code"]
+    notebook.cells = [each for cell in code for each in (cell, copy_cell(cell))]
+    cells = run(notebook).cells
+    assert find_problems(path, notebook) == []
+
+    pairs = zip(cells[::2], cells[1::2], strict=True)
+    changed = {first.id for first, second in pairs if text(first) != text(second)}
+    assert changed <= HARMLESS_CHANGES.get(number(path), set())
 
 
 @pytest.mark.soak
