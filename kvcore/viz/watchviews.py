@@ -166,7 +166,7 @@ def _draw_row(
         label = f"{sign} {state}" if pitch >= _MIN_LABEL_PITCH and state != "other key" else sign
         if state == "skipped":
             box = _measure_box(pitch)
-            label = state if text_width(state, "small bold") <= box else sign
+            label = label if text_width(label, "small bold") <= box else sign
             canvas.rect(x, y + 3, box, 22, "lost")
             canvas.text(x + box / 2, y + 18, label, "small bold ground", text_anchor="middle")
         else:
