@@ -4,7 +4,8 @@
 - Give a `Verdict`: return `passed(…)`, or raise `Rejected` at the first mistake. Quote the
   learner's values with `short_repr`, and apply `from_numpy` before you test their types.
 - Use a cluster: `in_simulation` runs an async scenario. Inside it, `call_answer` calls the
-  learner's function, and raises `NeverReturned` if it hangs.
+  learner's function, and raises `NeverReturned` if it hangs. In a bucket from `create_bucket`, no
+  value or loop counter equals a revision.
 - Support `replay`: `run_case` and `mark_case` let it rerun one case instead of a whole seed.
 - Ask questions: `questionnaire` defines an exercise with one `Question` per key of a dict. A check
   that computes its questions calls `grade_quiz` instead.
@@ -14,6 +15,7 @@ To draw a failing run, see `kvcore.lab.checks.check_diagrams`.
 
 from kvcore.custom_code import from_numpy
 from kvcore.lab.checks.answers import solution
+from kvcore.lab.checks.buckets import create_bucket
 from kvcore.lab.checks.cases import mark_case, run_case
 from kvcore.lab.checks.exercise import exercise
 from kvcore.lab.checks.feedback import Rejected, Verdict, passed, short_repr
@@ -27,6 +29,7 @@ __all__ = [
     "Rejected",
     "Verdict",
     "call_answer",
+    "create_bucket",
     "exercise",
     "from_numpy",
     "grade_quiz",

@@ -8,6 +8,7 @@ from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.tracing.kv_protocol import (
     KEY_NOT_FOUND,
     NO_RESPONDERS,
+    UPDATE_OF_ABSENT_KEY,
     KeyReply,
     KeyRequest,
     parse_reply,
@@ -15,6 +16,8 @@ from kvcore.sim.tracing.kv_protocol import (
 )
 from kvcore.structs import FrozenStruct
 from kvcore.viz.spacetime import CallOutcome
+
+_CONDITION_CHARACTERS = 12  # in a label
 
 
 class CallDescription(FrozenStruct):
@@ -48,6 +51,8 @@ def describe_request(request: KeyRequest) -> tuple[str, str]:
     op, key, expected = request.op, request.key_label, request.expected
     if op == "get":
         return f"reads {key}", op
+    if op == "create" and request.condition == UPDATE_OF_ABSENT_KEY:
+        op = "update"
     if request.value is None:
         text, label = f"{op}s {key}", op
     else:
@@ -56,6 +61,12 @@ def describe_request(request: KeyRequest) -> tuple[str, str]:
         label = f"{op} {value}"
     if expected is None or op == "create":
         return text, label
+    if expected == 0:
+        return f"{text} if the key does not exist", f"{label} if absent"
+    if expected < 0:
+        last = request.condition
+        short = last if len(last) <= _CONDITION_CHARACTERS else f"{last[:_CONDITION_CHARACTERS]}…"
+        return f"{text} with last={last}", f"{label} last={short}"
     return f"{text} if it is still revision {expected}", f"{label} if rev {expected}"
 
 

@@ -5,11 +5,14 @@ import re
 from base64 import b64decode
 from typing import Any, Literal
 
+from kvcore.jetstream.stream.publish_headers import read_sequence
 from kvcore.structs import FrozenStruct
+
+UPDATE_OF_ABSENT_KEY = "00"  # Servers read it as the "0" that a create sends.
 
 _GET = re.compile(r"\$JS\.API\.(?:STREAM\.MSG|DIRECT)\.GET\.KV_(?P<bucket>[^.]+)\.?(?P<subject>.*)")
 _KEY = re.compile(r"\$KV\.(?P<bucket>[^.]+)\.(?P<key>.+)")
-_EXPECTED = re.compile(rb"Nats-Expected-Last-Subject-Sequence: *(\d+)", re.IGNORECASE)
+_EXPECTED = re.compile(rb"Nats-Expected-Last-Subject-Sequence: *(\S(?:[^\r\n]*\S)?)", re.IGNORECASE)
 _SEQUENCE = re.compile(rb"Nats-Sequence: *(\d+)", re.IGNORECASE)
 _TOMBSTONE = re.compile(rb"KV-Operation: *(\w+)", re.IGNORECASE)
 _STATUS = re.compile(rb"NATS/1\.0 (\d{3})")
@@ -23,7 +26,8 @@ class KeyRequest(FrozenStruct):
     bucket: str
     key: str
     value: bytes | None = None
-    expected: int | None = None  # the revision that a compare-and-set requires
+    expected: int | None = None  # the revision that a compare-and-set requires; -1 if invalid
+    condition: str = ""  # `expected` as the client wrote it
 
     @property
     def key_label(self) -> str:
@@ -49,13 +53,14 @@ NO_RESPONDERS = KeyReply("failed", error="503")
 def parse_request(subject: str, headers: bytes, payload: bytes) -> KeyRequest | None:
     """Return the operation that a message requests, or None if it is not about one key."""
     if write := _KEY.fullmatch(subject):
-        condition = _EXPECTED.search(headers)
-        expected = int(condition[1]) if condition else None
+        header = _EXPECTED.search(headers)
+        expected = read_sequence(header[1]) if header else None
+        condition = header[1].decode(errors="replace") if header else ""
         if tombstone := _TOMBSTONE.search(headers):
             op = "delete" if tombstone[1] == b"DEL" else "purge"
-            return KeyRequest(op, write["bucket"], write["key"], None, expected)
+            return KeyRequest(op, write["bucket"], write["key"], None, expected, condition)
         op = {None: "put", 0: "create"}.get(expected, "update")
-        return KeyRequest(op, write["bucket"], write["key"], payload, expected)
+        return KeyRequest(op, write["bucket"], write["key"], payload, expected, condition)
     if get := _GET.fullmatch(subject):
         query = parse_object(payload)
         if "seq" in query:
