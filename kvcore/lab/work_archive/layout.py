@@ -15,13 +15,14 @@ from kvcore.lessons import EXAMPLES, EXTRAS
 
 ARCHIVE = "work.zip"
 PROGRESS = "progress.json"
+OUTDATED = ".outdated"  # a folder for the edited versions that lost in a restore without a conflict
 CODE_SUFFIXES = (".ipynb", ".py")
 COURSE_SUBFOLDERS = (EXTRAS, EXAMPLES)
 LESSON_NAME = re.compile(r"(\d\d|build_\d+|extra_\d+)_.*\.ipynb")
 SYSTEM_FILE = re.compile(
     r"\._|\.git|\.DS_Store|\.ipynb_checkpoints|__MACOSX|__pycache__|Thumbs\.db|desktop\.ini"
 )
-DEFAULT_STORES = ("kvcore-data", "kvcore-cluster")
+_DEFAULT_STORES = ("kvcore-data", "kvcore-cluster")
 # Entries that give away the folder of a kvcore server, a local cluster and a nats-server.
 _STORE_SIGNS = (
     {"lock", "reserve"},
@@ -49,7 +50,7 @@ def is_hidden(name: str) -> bool:
 
 def is_store(folder_name: str, entries: Collection[str]) -> bool:
     """Return whether a server keeps its data in a folder with these files and subfolders."""
-    return folder_name in DEFAULT_STORES or any(signs <= set(entries) for signs in _STORE_SIGNS)
+    return folder_name in _DEFAULT_STORES or any(signs <= set(entries) for signs in _STORE_SIGNS)
 
 
 def summarize_paths(paths: Iterable[PurePosixPath]) -> str:

@@ -4,6 +4,7 @@ import io
 import json
 import os
 import re
+import sys
 import zipfile
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -18,9 +19,10 @@ from kvcore.lab.work_archive.layout import (
     ARCHIVE,
     CODE_SUFFIXES,
     COURSE_SUBFOLDERS,
-    DEFAULT_STORES,
     LESSON_NAME,
+    OUTDATED,
     PROGRESS,
+    SYSTEM_FILE,
     find_course_folder,
     is_hidden,
     is_store,
@@ -44,6 +46,10 @@ _MAX_DEPTH = limits.MAX_WORK_FOLDER_DEPTH - limits.MAX_WORK_ARCHIVE_DEPTH
 _SECRET_NAME = re.compile(
     r"secrets?|id_(rsa|ecdsa|ed25519)|.*\.(creds|nk|key|pem|p12)", re.IGNORECASE
 )
+# What the course keeps beside the lessons. The destination has its own, or needs none.
+_COURSE_FILE = re.compile(
+    rf"{re.escape(OUTDATED)}|{re.escape(LICENSES)}|\.(progress(\.old-\d+)?\.json|part\..*)"
+)
 _READ_BY_OTHERS = 0o044
 _OVER_LIMIT = (
     f"over the limit of {limits.MAX_WORK_BYTES // 10**6} MB, {limits.MAX_WORK_FILES:,} files or "
@@ -55,8 +61,8 @@ def pack_work(archive: str = ARCHIVE) -> None:
     """Save the lessons, your own files and folders, and your progress to a ZIP archive.
 
     The archive is written beside the lessons. It holds at most 100 MB and 2,000 files, and the
-    lessons have priority. Hidden files, servers' stores and earlier archives are skipped. A message
-    names everything else that is left out, such as keys and files that only you may read.
+    lessons have priority. Earlier archives, caches and Git's files are skipped. A message names
+    everything else that is left out, such as hidden files, keys and servers' stores.
 
     Raises:
         FileExistsError: A file with that name exists, and is not an archive of your work.
@@ -113,6 +119,12 @@ class _Selection:
             self._add_file(path, sizes[path])
         self._add_outputs()
 
+        if sys.platform == "emscripten" and (folder / MANIFEST).exists():
+            # The browser edition's file browser starts one level above the lessons.
+            for file in folder.parent.iterdir():
+                if file != folder and not is_hidden(file.name):
+                    self.left_out[f"outside {folder.name}/"].append(PurePosixPath(file.name))
+
     def _walk(self, path: PurePosixPath) -> Iterator[tuple[PurePosixPath, int]]:
         """Yield the path and size of each file that may be packed."""
         file = self._folder / path
@@ -121,12 +133,13 @@ class _Selection:
                 self.left_out[reason].append(path)
             elif not file.is_dir():
                 yield path, file.stat().st_size
-            elif not is_store(path.name, names := os.listdir(file)) or not path.parts:  # noqa: PTH208
-                for name in names:
-                    if not self._is_skipped(path / name, names):
-                        yield from self._walk(path / name)
-            elif path.name not in DEFAULT_STORES:  # the learner may have put files there too
+            elif is_store(path.name, names := os.listdir(file)) and path.parts:  # noqa: PTH208
                 self.left_out["a server's store"].append(path)
+            elif wanted := [name for name in names if not self._is_skipped(path / name, names)]:
+                for name in wanted:
+                    yield from self._walk(path / name)
+            elif path.parts:
+                self.left_out["a folder with nothing to pack"].append(path)
         except OSError:
             self.left_out["unreadable"].append(path)
 
@@ -143,11 +156,11 @@ class _Selection:
     def _is_skipped(self, path: PurePosixPath, siblings: list[str]) -> bool:
         if path.name == MANIFEST:  # the grader would take a backup folder for a course folder
             return len(path.parts) > 1 and HANDOUT_MARKER not in siblings
-        if str(path) == LICENSES:  # the destination has its own
+        if _COURSE_FILE.fullmatch(str(path)) or SYSTEM_FILE.match(path.name):
             return True
         file = self._folder / path
         is_archive = path.suffix.lower() == ".zip" and _is_work_archive(file)
-        return is_hidden(path.name) or file == self._archive or is_archive
+        return file == self._archive or is_archive
 
     def _add_file(self, path: PurePosixPath, size: int) -> None:
         is_notebook = path.suffix.lower() == ".ipynb" and _is_beside_lessons(path)
@@ -191,6 +204,8 @@ def _find_obstacle(path: PurePosixPath, file: Path) -> str:
     """Return why a file or folder cannot be packed, or "" if it can."""
     if not path.parts:
         return ""
+    if is_hidden(path.name):
+        return "hidden"
     # A link can lead to private files, so only one to a notebook or module is followed.
     if file.is_symlink() and not (path.suffix in CODE_SUFFIXES and file.is_file()):
         return "a link"

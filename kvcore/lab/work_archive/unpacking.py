@@ -3,12 +3,19 @@
 import glob
 import re
 from collections import defaultdict
+from itertools import count
 from pathlib import Path, PurePosixPath
 
 from kvcore.atomic_files import choose_backup_path, write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
-from kvcore.lab.work_archive.layout import ARCHIVE, LESSON_NAME, find_course_folder, summarize_paths
+from kvcore.lab.work_archive.layout import (
+    ARCHIVE,
+    LESSON_NAME,
+    OUTDATED,
+    find_course_folder,
+    summarize_paths,
+)
 from kvcore.lab.work_archive.reading import PackedWork, read_work
 from kvcore.lab.work_archive.released_hashes import is_released
 from kvcore.lab.work_archive.versions import (
@@ -26,8 +33,9 @@ _BACKUP_MARK = re.compile(r"(\.old-\d+)+(?=(\.[^.]*)?$)")
 def unpack_work(archive: str = ARCHIVE) -> None:
     """Restore files and progress from an archive that `pack_work` wrote.
 
-    An unedited lesson, or an earlier version of a file, never replaces your edits. If you edited a
-    file in both places, the one in the folder is backed up, for example as `NAME.old-1.ipynb`.
+    No edit is lost, and an unedited lesson never replaces one. If you edited a file in both places,
+    the one in the folder is backed up beside it, for example as `NAME.old-1.ipynb`. Otherwise, the
+    version that seems later wins, and the other is kept in the hidden folder `.outdated`.
     After an interruption, run this again.
 
     Raises:
@@ -55,8 +63,10 @@ def unpack_work(archive: str = ARCHIVE) -> None:
                 restore.add(path, content)
         for progress in work.progress or [{}]:
             drop_earlier_predictions(progress, progress_file.load_progress())
+            # A retry must not take a file that couldn't be written for an outdated one.
+            versions = {*get_transferred(progress), *list_versions(work.files, progress)}
+            progress["transferred"] = dict.fromkeys(versions - restore.failed, True)
             progress_file.merge_progress(progress)
-            progress_file.add_transferred(list_versions(work.files, progress))
     except KeyboardInterrupt:
         print_message("The restore is incomplete. Run it again to finish it.")
         raise
@@ -67,7 +77,11 @@ def unpack_work(archive: str = ARCHIVE) -> None:
 
 
 class _Restore:
-    """Writes an archive's files to a folder, and remembers what happened to each."""
+    """Writes an archive's files to a folder, and remembers what happened to each.
+
+    Attributes:
+        failed: The fingerprints of the files that were not merged.
+    """
 
     def __init__(self, folder: Path, work: PackedWork) -> None:
         self._folder = folder.resolve()
@@ -76,7 +90,9 @@ class _Restore:
         self._seen_here = get_transferred(progress_file.load_progress())
         self._seen_there = set().union(*map(get_transferred, work.progress))
 
+        self.failed: set[str] = set()
         self._kept: list[PurePosixPath] = []
+        self._outdated: list[PurePosixPath] = []
         self._added: list[PurePosixPath] = []
         self._replaced: list[PurePosixPath] = []
         self._notes: list[str] = []
@@ -90,10 +106,12 @@ class _Restore:
         try:
             if target.parent.resolve().is_relative_to(self._folder):
                 self._merge(path, target, content)
-            else:  # through a link, or to a drive on Windows
-                self._left_out["would be outside the course folder"].append(path)
+                return
+            reason = "would be outside the course folder"  # through a link, or on another drive
         except OSError as error:
-            self._left_out[error.strerror or str(error)].append(path)
+            reason = error.strerror or str(error)
+        self._left_out[reason].append(path)
+        self.failed.add(fingerprint(path, content))
 
     def _merge(self, path: PurePosixPath, target: Path, content: bytes) -> None:
         is_backup = bool(_BACKUP_MARK.search(path.name))
@@ -112,20 +130,26 @@ class _Restore:
         elif self._is_unedited(content):
             return
         elif is_backup:  # each side has numbered its own backups
-            if backup := self._back_up(target, content, mode):
-                self._added.append(path.with_name(backup.name))
+            if not _find_backup(target, content):
+                self._added.append(path.with_name(self._back_up(target, content, mode).name))
             return
         elif not self._is_unedited(present):
             is_packed_earlier = fingerprint(path, content) in self._seen_here
             is_present_earlier = fingerprint(path, present) in self._seen_there
             if is_packed_earlier and not is_present_earlier:
+                self._keep_outdated(path, content, mode)
                 self._kept.append(path)
                 return
-            is_conflict = is_packed_earlier == is_present_earlier
-            if is_conflict and (backup := self._back_up(target, present, mode)):
+            if is_present_earlier and not is_packed_earlier:
+                self._keep_outdated(path, present, mode)
+            else:
+                backup = self._back_up(target, present, mode)
                 self._notes.append(f"{path} had other edits here. They are now in {backup.name}.")
         if not self._replaced:  # an autosave can open that dialog before the restore ends
-            print_message('If JupyterLab reports "File Changed", choose Revert.')
+            print_message(
+                'If JupyterLab reports "File Changed", click Reload from Disk. '
+                "Don't press Enter, which overwrites the restored file."
+            )
         write_atomically(target, content, mode=mode)
         self._replaced.append(path)
 
@@ -133,17 +157,22 @@ class _Restore:
         hashes = hash_variants(content)
         return not self._copied_hashes.isdisjoint(hashes) or is_released(hashes)
 
-    def _back_up(self, file: Path, content: bytes, mode: int) -> Path | None:
-        """Write a new backup and return it, unless one already has this content.
+    def _keep_outdated(self, path: PurePosixPath, content: bytes, mode: int) -> None:
+        if _find_backup(self._folder / path, content):
+            return
+        hidden = self._folder / OUTDATED
+        hidden.mkdir(mode=0o700, exist_ok=True)  # the file may be from a private folder
+        (hidden / path).parent.mkdir(parents=True, exist_ok=True)
+        self._outdated.append(path.with_name(self._back_up(hidden / path, content, mode).name))
+
+    def _back_up(self, file: Path, content: bytes, mode: int) -> Path:
+        """Return a file's backup with this content, after writing it if there is none.
 
         The file itself is not renamed, because its open tab in JupyterLite would follow it.
         """
-        file = file.with_name(_BACKUP_MARK.sub("", file.name))
-        pattern = f"{glob.escape(file.stem)}.old-*{glob.escape(file.suffix)}"
-        if any(it.read_bytes() == content for it in file.parent.glob(pattern)):
-            return None
-        backup = choose_backup_path(file, reserved=self._packed)
-        write_atomically(backup, content, mode=mode)
+        if not (backup := _find_backup(file, content)):
+            backup = choose_backup_path(_strip_backup_mark(file), reserved=self._packed)
+            write_atomically(backup, content, mode=mode)
         return backup
 
     def report(self, archive: str, *, has_progress: bool) -> None:
@@ -156,18 +185,50 @@ class _Restore:
             print_message("Your progress is restored.")
         if self._kept:
             print_message(
-                f"Kept, because {archive} has an earlier version: {summarize_paths(self._kept)}. "
-                "To go back to that version, rename your file and run this again."
+                f"Not replaced, because {archive} seems to have an earlier version: "
+                f"{summarize_paths(self._kept)}. To restore that version, rename your file and run "
+                "this again."
             )
         for note in self._notes:
             print_message(note)
         for reason, paths in self._left_out.items():
             print_message(f"Not restored ({reason}): {summarize_paths(paths)}.")
         if self._replaced:
+            print_message(_advise_reload(self._replaced))
+        if self._outdated:
             print_message(
-                "If one of these is open, go to its tab and choose File > Reload from Disk: "
-                f"{summarize_paths(self._replaced)}."
+                f"The versions that seem outdated are kept in the hidden folder {OUTDATED}: "
+                f"{summarize_paths(self._outdated)}. If you need one, make the folder visible:\n"
+                + _format_unhide_code(self._folder)
             )
+
+
+def _format_unhide_code(folder: Path) -> str:
+    """Return code that renames the hidden folder, which JupyterLab can't open."""
+    name = next(it for n in count(1) if not (folder / (it := f"outdated-{n}")).exists())
+    start = Path() if folder == Path.cwd() else folder
+    return f"import os; os.rename({str(start / OUTDATED)!r}, {str(start / name)!r})"
+
+
+def _advise_reload(paths: list[PurePosixPath]) -> str:
+    kind = "Notebook" if all(path.suffix == ".ipynb" for path in paths) else "…"
+    advice = (
+        f"If one of these is open, go to its tab and choose File > Reload {kind} from Disk: "
+        f"{summarize_paths(paths)}."
+    )
+    if len(paths) > 1:
+        advice += " If this notebook is among them, reload it last, because that clears this list."
+    return advice
+
+
+def _strip_backup_mark(file: Path) -> Path:
+    return file.with_name(_BACKUP_MARK.sub("", file.name))
+
+
+def _find_backup(file: Path, content: bytes) -> Path | None:
+    file = _strip_backup_mark(file)
+    backups = file.parent.glob(f"{glob.escape(file.stem)}.old-*{glob.escape(file.suffix)}")
+    return next((it for it in backups if it.is_file() and it.read_bytes() == content), None)
 
 
 def _adds_outputs(content: bytes, present: bytes) -> bool:

@@ -1,8 +1,9 @@
-"""Tell which of two versions of a file or prediction is the later one.
+"""Guess which of two versions of a file or prediction is the later one.
 
-Modification times can't, because running a lesson saves it. Instead, the progress file has a
+Modification times can't tell, because running a lesson saves it. Instead, the progress file has a
 fingerprint of every version that was packed or unpacked, and it travels with each archive. A side
-that has seen the other's version, and now has another, has changed it since.
+that has seen the other's version, and now has another, has probably changed it since. But a stale
+tab may have saved over it, so the guess only chooses a winner, and never discards a file.
 """
 
 import hashlib
