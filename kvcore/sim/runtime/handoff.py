@@ -169,7 +169,8 @@ class Handoff(Generic[T]):
                 try:
                     yield self._awaited
                 except BaseException as thrown:  # noqa: BLE001 - forwarded, as `await` does
-                    error = thrown
+                    entry = thrown.__traceback__  # this frame's, which `await` wouldn't add
+                    error = thrown.with_traceback(entry.tb_next if entry else None)
             self._advance(error)
 
     def _advance(self, error: BaseException | None) -> None:
