@@ -265,6 +265,11 @@ def test_progress_rejects_an_unknown_lesson(file, lesson):
         ("07b", "", "00a"),  # finish the part first
         ("08a", "", "08b"),
         ("00a x1a", "", "01a"),
+        ("00a", "04b x2a", "04b"),  # back to the place, which need not be a pass
+        ("b4c", "", "x3a"),
+        ("b4c x3a", "", "x3b"),
+        ("b3c b4c x3a x3b x3c", "", "b5a"),
+        ("b4c", "b5a", "b5a"),
     ],
 )
 @pytest.mark.usefixtures("course")
@@ -275,6 +280,14 @@ def test_progress_suggests_the_next_exercise_of_the_current_part(
         progress_file.add_attempt(name, passed=name in passed)
     progress()
     assert f"Next: exercise {suggested}" in capsys.readouterr().out
+
+
+def test_stored_place_in_an_extra_leads_back_to_the_latest_pass(file):
+    file.parent.mkdir()
+    times = {"03a": "2027-01-02", "b1a": "2027-01-01", "b2a": "", "x1a": "2027-01-03"}
+    exercises = {name: {"attempts": 1, "passed": time} for name, time in times.items()}
+    file.write_text(json.dumps({"version": 1, "latest": "x1a", "exercises": exercises}))
+    assert progress_file.latest_attempt() == "03a"
 
 
 def test_progress_accepts_a_lesson_without_exercises(file, course, capsys):
