@@ -22,6 +22,7 @@ def list_student_ids(code: str, submission_name: str) -> list[str]:
     """Return the IDs that a notebook's author may have worked with, the likeliest first."""
     stated = [text for _, text in _STATED_ID.findall(code)[-1:]]
     assigned = _ASSIGNED_ID.findall(code)[-1:]
+    assigned += [text.strip(" \"'") for text in assigned]  # quotes were part of an ID until 0.7.0
     return list(dict.fromkeys(map(_normalize, [*stated, submission_name, *assigned, ""])))
 
 

@@ -9,8 +9,8 @@ from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import grade
 from kvcourse.exercises.lesson13_testing import builds
 from kvcourse.exercises.lesson13_testing.builds import CHANGES, assign_changes, find_build
-from kvcourse.exercises.lesson13_testing.experiments import show_changes
-from kvcourse.exercises.lesson13_testing.fault_runs import run_with_faults
+from kvcourse.exercises.lesson13_testing.experiments import show_changes, show_run
+from kvcourse.exercises.lesson13_testing.fault_runs import parse_faults, run_with_faults
 from tests.support.seeds import seeds
 
 FAULTS = (None, "outage")  # what the lesson tells learners to try
@@ -89,11 +89,56 @@ def test_few_students_share_their_correct_builds(monkeypatch):
     assert max(counts.values()) < 150
 
 
-def test_student_id_ignores_case_and_whitespace(monkeypatch):
+@pytest.mark.parametrize("text", [" Ada ", '"ada"', "'Ada'"])
+def test_student_id_ignores_case_whitespace_and_quotes(text, monkeypatch):
     monkeypatch.setenv("KVCOURSE_STUDENT", "ada")
-    expected = assign_changes()
-    monkeypatch.setenv("KVCOURSE_STUDENT", " Ada ")
-    assert assign_changes() == expected
+    answer = load_solution("13c")[0] | {"student": "ada"}
+    monkeypatch.setenv("KVCOURSE_STUDENT", text)
+    assert grade("13c", (answer,))
+
+
+def test_answer_that_states_a_quoted_id_keeps_its_builds(monkeypatch):
+    with builds.select_builds('"ada"'):
+        answer, changes = load_solution("13c")[0] | {"student": '"ada"'}, assign_changes()
+    monkeypatch.setenv("KVCOURSE_STUDENT", '"Ada"')
+    assert assign_changes() != changes
+    assert grade("13c", (answer,))
+
+
+def test_output_says_whose_builds_it_shows(monkeypatch, capsys):
+    monkeypatch.setattr(
+        progress_file, "exercise", lambda _: progress_file.ExerciseProgress(passed=True)
+    )
+    monkeypatch.setenv("KVCOURSE_STUDENT", "ada")
+    show_changes()
+    expected = capsys.readouterr().out
+    assert expected.startswith('The builds of the student ID "ada":')
+
+    monkeypatch.delenv("KVCOURSE_STUDENT")  # as after a kernel restart
+    show_changes({"student": "Ada"})
+    assert capsys.readouterr().out == expected
+    show_run(run_with_faults(0, "", "B"))
+    assert capsys.readouterr().out.startswith("build B for no student ID\n")
+
+
+@pytest.mark.parametrize(
+    ("faults", "advice"),
+    [
+        ("power cut", "Did you mean 'power-cut'?"),
+        ("crash pause", "commas"),
+        (["Crash"], "'crash'?"),
+    ],
+)
+def test_mistyped_fault_gets_short_advice(faults, advice):
+    with pytest.raises(ValueError, match=r'^.{,120}"crash, pause".{,80}$') as raised:
+        run_with_faults(0, faults)
+    assert advice in str(raised.value)
+    report = dict.fromkeys("ABCDE", (0, faults)) | {"student": ""}
+    assert advice in grade("13b", (report,)).text
+
+
+def test_fault_kinds_can_be_a_list():
+    assert parse_faults(["crash", "pause"]) == parse_faults("crash, pause")
 
 
 @pytest.mark.parametrize("passed", [False, True])

@@ -9,9 +9,12 @@ import difflib
 import hashlib
 import inspect
 import os
+import re
 import textwrap
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
 from typing import Any
+from unittest import mock
 
 from kvcore.jetstream.stream.dedup import RecentIds
 from kvcore.jetstream.stream.publish import check_compare_and_set
@@ -86,6 +89,7 @@ CHANGES = {
 }
 BUILD_NAMES = tuple("ABCDE")
 STUDENT_ID_HINT = "Your student ID decides which build has which change. Write it out in your answer, so that a grader tests the same builds."
+_VARIABLE = "KVCOURSE_STUDENT"
 _is_id_required = False  # The answers in notebooks before 0.7.0 have no place for it.
 
 
@@ -95,26 +99,39 @@ def require_student_id() -> None:
     _is_id_required = True
 
 
-def check_student_id(answer: Mapping[str, object]) -> None:
-    """Raise `Rejected` unless an answer states the ID that selects this kernel's builds."""
+def use_student_id(answer: Mapping[str, object]) -> AbstractContextManager[object]:
+    """Select the builds of the ID that an answer states. Raise `Rejected` unless it is in use."""
     student = _read_student_id()
     stated = answer.get("student", "" if _is_id_required else student)
-    if isinstance(stated, str | int) and str(stated).strip().casefold() == student:
-        return
+    # In 0.7.0, quotes were part of the ID. An answer that states them describes those builds.
+    in_use = student, os.environ.get(_VARIABLE, "").strip().casefold()
+    if isinstance(stated, str | int) and str(stated).strip().casefold() in in_use:
+        return select_builds(stated)
     required = f'"student": "{student}"'
     if stated and isinstance(stated, str | int):
-        required += f". If you tested the builds of {stated}, run %env KVCOURSE_STUDENT={stated}"
-    builds = f'of the student ID "{student}"' if student else "for no student ID"
-    observed = f"student: {short_repr(stated)}, but this kernel runs the builds {builds}"
+        required += f". If you tested the builds of {stated}, run %env {_VARIABLE}={stated}"
+    observed = f"student: {short_repr(stated)}, but this kernel runs the builds {describe_owner()}"
     raise Rejected(observed, required, hint="student")
 
 
+def select_builds(student: str | int) -> AbstractContextManager[object]:
+    """Use the builds of exactly this ID for the duration of a `with` block."""
+    return mock.patch.dict(os.environ, {_VARIABLE: f'"{student}"'})
+
+
+def describe_owner() -> str:
+    """Return whose builds are in use, as a phrase that follows "the builds"."""
+    student = _read_student_id()
+    return f'of the student ID "{student}"' if student else "for no student ID"
+
+
 def _read_student_id() -> str:
-    return os.environ.get("KVCOURSE_STUDENT", "").strip().casefold()
+    text = os.environ.get(_VARIABLE, "").strip()
+    return re.sub(r"""(?s)^(["'])(.*)\1$""", r"\2", text).strip().casefold()  # %env keeps quotes
 
 
 def assign_changes() -> dict[str, str]:
-    """Map each build to its key in `CHANGES`. The student ID ignores case and outer whitespace."""
+    """Map each build to its key in `CHANGES`. The student ID ignores case and outer quotes."""
     changes = list(CHANGES)
     if student := _read_student_id():
         # Unlike random.shuffle, a hash is guaranteed to agree across Python versions.

@@ -1,6 +1,7 @@
 """Exercise 13c: name the guarantee that each build violates, and what passing runs prove."""
 
 from collections.abc import Iterable, Mapping
+from contextlib import nullcontext
 
 from msgspec.structs import replace
 
@@ -8,8 +9,8 @@ from kvcore.lab.authoring import Question, Verdict, grade_quiz, questionnaire, s
 from kvcourse.exercises.lesson13_testing.builds import (
     STUDENT_ID_HINT,
     assign_changes,
-    check_student_id,
     find_build,
+    use_student_id,
 )
 
 CONDITION = "compare-and-set checks the revision"
@@ -60,9 +61,8 @@ def _build_questions() -> dict[str, Question]:
 
 
 def _grade(violated: object, _seeds: Iterable[int]) -> Verdict:
-    if isinstance(violated, Mapping):
-        check_student_id(violated)
-    return grade_quiz(violated, _build_questions(), "violated", _TAKEAWAY)
+    with use_student_id(violated) if isinstance(violated, Mapping) else nullcontext():
+        return grade_quiz(violated, _build_questions(), "violated", _TAKEAWAY)
 
 
 _QUIZ = questionnaire(

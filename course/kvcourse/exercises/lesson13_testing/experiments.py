@@ -1,7 +1,8 @@
 """Helpers for the experiments of lesson 13."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from textwrap import fill
 
 from msgspec.structs import replace
@@ -15,7 +16,12 @@ from kvcore.sim.faults.operations import History
 from kvcore.testing import ScenarioResult
 from kvcore.verify.fault_run import FaultRunResult
 from kvcore.verify.linearizability import LinearizabilityReport, check_linearizability
-from kvcourse.exercises.lesson13_testing.builds import CHANGES, assign_changes
+from kvcourse.exercises.lesson13_testing.builds import (
+    CHANGES,
+    assign_changes,
+    describe_owner,
+    select_builds,
+)
 
 ASSUMPTIONS = ("not applied", "applied", "either")
 _ENTRY = re.compile(r"BucketEntry\(revision=\d+, key='(.*?)', value=b'(.*?)', operation='(.*?)'\)")
@@ -43,6 +49,9 @@ def check_assuming(history: History, assumed: str) -> LinearizabilityReport:
 def show_run(run: FaultRunResult) -> None:
     """Print a run's faults, operation counts and first violation of each kind."""
     calls = run.history
+    for build, name in assign_changes().items():
+        if run.config.bug == CHANGES[name].apply:
+            print_message(f"build {build} {describe_owner()}")
     print_message(f"seed {run.seed}: {_summarize_faults(run.faults)}")
     results = ", ".join(
         f"{calls.count(result)} {result}" for result in ("ok", "refused", "unknown")
@@ -63,13 +72,20 @@ def show_prints(run: ScenarioResult) -> None:
             print_message(f"seed {run.seed} {entry}")
 
 
-def show_changes() -> None:
-    """Show the line that each build changed, once 13b is passed or was attempted three times."""
+def show_changes(report: Mapping[str, object] | None = None) -> None:
+    """Show the line that each build changed, once 13b is passed or was attempted three times.
+
+    The builds are those of the ID that `report` states, because a kernel restart forgets `%env`.
+    """
     state = progress_file.exercise("13b")
     if not state.passed and state.attempts < progress_file.MIN_ATTEMPTS:
         print_message("The changes unlock after you pass 13b or make three attempts.")
         return
-    for build, name in assign_changes().items():
+    student = (report or {}).get("student")
+    with select_builds(student) if isinstance(student, str | int) else nullcontext():
+        print_message(f"The builds {describe_owner()}:")
+        changes = assign_changes()
+    for build, name in changes.items():
         change = CHANGES[name]
         effect = "a bug" if change.is_bug else "harmless"
         title = f"Build {build}: {name} in {change.function.__qualname__} ({effect})"

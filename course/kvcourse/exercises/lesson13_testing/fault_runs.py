@@ -11,13 +11,15 @@ Clients get, put, create, update, delete and purge. In `run_with_faults`, each p
 message ID and is retried until it gets a reply.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from difflib import get_close_matches
 from random import Random
 from typing import Any, TypeAlias, get_args
 
 from msgspec.structs import replace
 
 from kvcore.cluster import BaseCluster
+from kvcore.lab.authoring import short_repr
 from kvcore.limits import MICROSECOND_NS
 from kvcore.sim.faults.nemesis import Fault, FaultName, read_faults
 from kvcore.sim.faults.operations import History
@@ -27,7 +29,7 @@ from kvcourse.exercises.lesson13_testing.builds import get_change
 
 BUCKET = "b"
 KINDS: tuple[FaultName, ...] = ("crash", "power-cut", "outage", "pause", "isolate", "partition")
-Faults: TypeAlias = str | Sequence[Fault]
+Faults: TypeAlias = str | Sequence[Fault | str]
 
 # Outages are left out, so that one bug of exercise 13b needs a deliberately chosen fault.
 _DEFAULT_WEIGHTS: dict[FaultName, int] = {
@@ -57,8 +59,8 @@ def run_with_faults(
 ) -> FaultRunResult:
     """Simulate three servers, three clients and three faults, and check the history.
 
-    `faults` is a comma-separated list of fault kinds or an exact schedule. None allows all
-    `KINDS` except outages.
+    `faults` lists fault kinds or an exact schedule, as comma-separated text or a list. None allows
+    all `KINDS` except outages.
 
     Raises:
         ValueError: `faults` cannot be parsed, or `build` is unknown.
@@ -67,30 +69,33 @@ def run_with_faults(
     if build != "kvcore":
         config = replace(config, bug=get_change(build).apply)
     if faults is not None:
-        config = replace(config, **_parse_faults(faults))
+        config = replace(config, **parse_faults(faults))
     return fault_run(seed, config)
 
 
-def _parse_faults(faults: Faults) -> dict[str, Any]:
+def parse_faults(faults: object) -> dict[str, Any]:
     """Convert fault kinds or a schedule to `FaultRunConfig` fields, or raise ValueError."""
-    if not isinstance(faults, str):
-        return {"schedule": tuple(faults)}
-    words = [word.strip() for word in faults.split(",")]
-    names = [name for word in words for name in get_args(FaultName) if name == word]
-    if len(names) == len(words):
-        return {"faults": dict.fromkeys(names, 1)}
-    return {"schedule": read_faults(faults)}
+    # Not a set, whose order would change the run.
+    text = format_faults(faults) if isinstance(faults, list | tuple | Iterator) else str(faults)
+    words = [word for part in text.split(",") if (word := part.strip())]
+    if all(" at " in word for word in words):
+        return {"schedule": read_faults(text)}
+    for word in words:
+        if word not in get_args(FaultName):
+            raise ValueError(_explain_kinds(word))
+    return {"faults": dict.fromkeys(words, 1)}
 
 
-def is_valid_fault_text(faults: str) -> bool:
-    """Return whether the text is a valid list of fault kinds or a schedule."""
-    try:
-        return bool(_parse_faults(faults))
-    except ValueError:
-        return False
+def _explain_kinds(word: str) -> str:
+    similar = "" if " at " in word else "".join(get_close_matches(word.lower(), KINDS, 1, 0.8))
+    question = f" Did you mean {similar!r}?" if similar else ""
+    return (
+        f"{short_repr(word)} is not a kind of fault.{question} "
+        f'Separate kinds with commas, as in "crash, pause". The kinds are {", ".join(KINDS)}.'
+    )
 
 
-def format_faults(faults: Sequence[Fault]) -> str:
+def format_faults(faults: Iterable[Fault | str]) -> str:
     """Format a fault schedule as text that `run_with_faults` accepts."""
     return ", ".join(map(str, faults))
 
