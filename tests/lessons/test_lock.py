@@ -64,3 +64,12 @@ def test_own_timeout_changes_the_verdict_only_if_it_is_mishandled(function, on_t
 
     hint = HINTS[function] or ("mishandles_timeout" if on_timeout == "deletes" else "")
     assert (bool(result), result.verdict.hint) == (not hint, hint), result.text
+
+
+def test_verdict_shows_a_race_in_the_order_of_its_events():
+    answers = acquire_create_and_delete, wrong.release_check_then_delete
+    verdict = grade("14a", answers, [1], timeout_factor=TIMEOUT_FACTOR).verdict
+    events = ["begins to release", "reads", "expires", "acquire(", "deletes", ": release("]
+    for event, line in zip(events, verdict.trace[2:], strict=True):
+        assert event in line, verdict.trace
+    assert ">● last<" in verdict.diagram().svg

@@ -18,6 +18,7 @@ from nats.js import JetStreamContext
 from nats.js.errors import NotFoundError
 from nats.js.kv import KeyValue
 
+from kvcore.lab.authoring import create_bucket
 from kvcore.sim.network.request_gate import RequestGate, get_transport
 from kvcore.testing import ApplicationProcess, Scenario
 from kvcourse.exercises.lesson03_revisions.interleavings import advance_to_write
@@ -88,7 +89,7 @@ class Election:
     async def start(self, bucket_options: Mapping[str, Any], count: int) -> Tenure:
         """Create the bucket, start `count` processes, and wait for the first leader."""
         self.js = (await self.sim.connect(error_cb=_ignore_error)).jetstream()
-        await self.js.create_key_value(bucket=BUCKET, ttl=TTL_SECONDS, **bucket_options)
+        await create_bucket(self.js, bucket=BUCKET, ttl=TTL_SECONDS, **bucket_options)
         self.sim.spawn(self._run_process, count=count)
         self.sim.always(self._check_invariants)
         return await self.expect_leader("the processes started")
