@@ -9,8 +9,9 @@ heals all faults. Five things are checked:
     invariants   the properties of Raft Figure 3 hold after every iteration (`invariants.py`)
     history      the clients' results match the log (`history.py`) and are linearizable
                  (`linearizability.py`)
-    replicas     all replicas converge within `_CONVERGENCE_SECONDS`
-    liveness     a leader is elected within `_LEADER_SECONDS`, and every server serves clients
+    safety       in the end, no two replicas contradict each other
+    liveness     a leader is elected within `_LEADER_SECONDS`, every server serves clients, and
+                 all replicas catch up within `_CONVERGENCE_SECONDS`
     service      the availability, health and lease guarantees of `service.py` hold
 
 `draw_config` also draws the cluster, its bootstrap, the fault types and small size thresholds
@@ -30,6 +31,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
+from itertools import combinations
 from random import Random
 from typing import Any, get_args
 
@@ -65,6 +67,7 @@ from kvcore.sim.faults.workload import Workload, WorkloadConfig
 from kvcore.sim.hosts.disk import SimulatedDisk
 from kvcore.sim.hosts.host import SimulatedHost
 from kvcore.sim.hosts.process import Factories
+from kvcore.sim.hosts.views import ReplicaView
 from kvcore.sim.simulation import FACTORIES, Simulation
 from kvcore.sim.startup import Startup, draw_startup, is_one_cluster
 from kvcore.structs import FrozenStruct, repr_without
@@ -559,13 +562,52 @@ async def _wait_for_convergence(
         )
 
     if not await _wait_until(is_equal, _CONVERGENCE_SECONDS):
-        text = (
-            f"replicas differ {_CONVERGENCE_SECONDS:g} s after the heal: {simulation.views(group)}"
-        )
-        outcome.violations.append(HistoryViolation("liveness", text))
+        outcome.violations.append(_explain_divergence(simulation, group, config.replicas))
     logs = _read_replica_logs(simulation, group)
     leader = simulation.leader(group)
     outcome.log = logs.get(leader) or max(logs.values(), key=len, default=[])
+
+
+def _explain_divergence(simulation: Simulation, group: str, replicas: int) -> HistoryViolation:
+    """Return a safety violation if replicas contradict each other, or else a liveness violation."""
+    buckets = _read_replica_logs(simulation, group)
+    views = [view for view in simulation.views(group) if view.server in buckets]
+    for first, second in combinations(views, 2):
+        conflict = _find_conflict(first, second)
+        # A replica that lags behind may lack any message, or have one that was removed later.
+        if not conflict and first.applied == second.applied:
+            conflict = _find_different_message(buckets[first.server], buckets[second.server])
+        if conflict:
+            return HistoryViolation("safety", f"{first.server} and {second.server} {conflict}")
+
+    if len(buckets) != replicas:
+        problem = f"the bucket has {len(buckets)} running replicas instead of {replicas}"
+    elif not simulation.leader(group):
+        problem = "there is no leader"
+    else:
+        problem = ", ".join(f"{view.server} has applied entry {view.applied}" for view in views)
+    return HistoryViolation("liveness", f"{_CONVERGENCE_SECONDS:g} s after the heal, {problem}")
+
+
+def _find_conflict(first: ReplicaView, second: ReplicaView) -> str:
+    terms = {entry.index: entry.term for entry in first.log if entry.is_committed}
+    for entry in second.log:
+        if entry.is_committed and (term := terms.get(entry.index, entry.term)) != entry.term:
+            return (
+                f"committed different entries at #{entry.index}, of terms {term} and {entry.term}"
+            )
+    return ""
+
+
+def _find_different_message(first: list[BucketEntry], second: list[BucketEntry]) -> str:
+    revision = min((entry.revision for entry in set(first) ^ set(second)), default=None)
+    if revision is None:
+        return ""
+    texts = (
+        next((repr(entry) for entry in bucket if entry.revision == revision), "nothing")
+        for bucket in (first, second)
+    )
+    return f"store different messages at revision {revision}: {' and '.join(texts)}"
 
 
 async def _wait_until(condition: Callable[[], bool], seconds: float) -> bool:

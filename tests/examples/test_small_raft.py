@@ -11,6 +11,7 @@ from pathlib import Path
 import nats
 import nats.errors
 import pytest
+from msgspec.structs import replace
 from nats.js.errors import APIError
 
 from kvcore import limits
@@ -163,6 +164,40 @@ class Raises(SmallRaft):
 def test_detects_commit_without_quorum():
     outcomes = (fault_run(s, FaultRunConfig(consensus=CommitsWithoutQuorum)) for s in range(2, 20))
     assert any(each.violations for each in outcomes)
+
+
+class NeverTruncates(SmallRaft):
+    """An injected bug: keeps its own entries, even if they conflict with the leader's."""
+
+    def on_append(self, message, now):
+        previous = self.log[message.previous_index - 1 : message.previous_index]
+        new = tuple(entry for entry in message.entries if entry.index > len(self.log))
+        end = message.previous_index + len(message.entries) - len(new)
+        term = self.log[end - 1].term if previous else 0
+        super().on_append(
+            replace(message, previous_index=end, previous_term=term, entries=new), now
+        )
+
+
+class IgnoresCommitIndex(SmallRaft):
+    """An injected bug: a follower never learns what is committed."""
+
+    def on_append(self, message, now):
+        super().on_append(replace(message, commit=0), now)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("consensus", "violation"),
+    [
+        (NeverTruncates, r"safety: n\d and n\d committed different entries at #\d+, of terms"),
+        (IgnoresCommitIndex, r"liveness: 1 s after the heal, .*n\d has applied entry 1\b"),
+    ],
+)
+def test_tells_conflicting_replicas_from_lagging_ones(consensus, violation, monkeypatch):
+    monkeypatch.setattr("kvcore.verify.fault_run._CONVERGENCE_SECONDS", 1)
+    config = FaultRunConfig(consensus=consensus, faults={"isolate": 1}, count=1, operations=50)
+    assert re.search(violation, str(fault_run(0, config)))
 
 
 def test_exception_stops_server_and_reports_line():
