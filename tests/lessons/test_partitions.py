@@ -30,9 +30,9 @@ def test_only_commit_without_quorum_loses_acked_writes(seed):
     def impatient(matches, _log, _term, commit):
         return max(commit, *matches)
 
-    assert not try_rule(PAPER.advance_commit, seed).has_lost_writes
+    assert not try_rule(PAPER.advance_commit, seed).loss
     guilty = try_rule(impatient, seed)
-    assert guilty.has_lost_writes
+    assert guilty.loss
     events = "\n".join(guilty.events)
     assert "n1 acks revision 2" in events
     assert "n1 truncates its log from index 4" in events

@@ -3,7 +3,7 @@
 from nats.js.errors import KeyWrongLastSequenceError
 
 from kvcourse.exercises.extra1_multi_key.b_timed_out_update import outcome_of_read
-from tests.support.wrong_answers import wrong_answer
+from tests.support.wrong_answers import edit_solution, wrong_answer
 
 
 @wrong_answer(hint="treats_timeout_as_failure")
@@ -129,3 +129,8 @@ async def outcome_of_denies_successful_retry(kv, key, my_value, revision):
         await kv.update(key, my_value, last=revision)
         return "not done"
     return await outcome_of_read(kv, key, my_value, revision)
+
+
+outcome_of_assumes_small_revisions = edit_solution(
+    "x1b", "needlessly_unknown", "revision in revisions and", "revisions[0] < 5 and"
+)

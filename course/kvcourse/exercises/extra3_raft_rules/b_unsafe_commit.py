@@ -8,6 +8,8 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from kvcore.lab.authoring import (
     Question,
     Rejected,
@@ -20,7 +22,6 @@ from kvcore.lab.authoring import (
     short_repr,
     solution,
 )
-from kvcore.lab.checks.check_diagrams import DeferredDiagram
 from kvcore.raft.entry import Entry, EntryKind
 from kvcore.raft.log import Log
 from kvcourse.exercises.extra3_raft_rules.commit_trial import Rule, RuleTrial, try_rule
@@ -82,31 +83,25 @@ def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Check the rule on fixed inputs and in an isolated leader, then grade the diagnosis."""
     at_append, violated = learner
     _check_fixed_inputs(at_append)
-    trace: tuple[str, ...] = ()
-    first_seed = 0
-    diagram: DeferredDiagram | None = None
+    trials = []
     for seed in seeds:
         with mark_case(f"the partition with seed {seed}", partial(_lose_write, seed=seed)):
-            trial = _lose_write(learner, seed)
-        trace = trace or tuple(trial.lines())
-        first_seed = first_seed or seed
-        diagram = diagram or trial.draw
+            trials.append(_lose_write(learner, seed))
+    first = trials[0]
+    trace = tuple(first.lines())
     try:
         grade_quiz(violated, _QUESTIONS, "violated", "")
     except Rejected as rejection:
-        rejection.trace, rejection.diagram = trace, diagram
+        rejection.trace, rejection.diagram = trace, first.draw
         raise
-    lost = next(line for line in trace if line.startswith("lost"))
-    return passed(
-        f"data loss with every seed, first with seed {first_seed}: {lost.partition(', and')[0]}",
-        diagram=diagram,
-    )
+    summary = f"every seed loses data; with seed {first.seed}, {first.loss}"
+    return replace(passed(summary, diagram=first.draw), trace=trace)
 
 
 def _lose_write(learner: Any, seed: int) -> RuleTrial:
     at_append, _ = learner
     trial = try_rule(at_append, seed)
-    if not trial.has_lost_writes:
+    if not trial.loss:
         raise Rejected(
             f"the put at the isolated leader was {trial.put_outcome}, and no acked write was lost",
             "a rule that loses an acked write",

@@ -5,8 +5,6 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, cast
 
-from msgspec.structs import replace
-
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.lab.diagrams.raft_logs import group_logs
 from kvcore.limits import SECOND_NS, SIMULATION_START_NS, Nanos
@@ -40,28 +38,19 @@ class RuleTrial(FrozenStruct):
     logs: tuple[ServerLog, ...]
 
     @property
-    def has_lost_writes(self) -> bool:
-        """Whether an acknowledged write was lost."""
-        return any(violation.kind == "lost" for violation in self.violations)
+    def loss(self) -> str:
+        """The first acknowledged write that was lost, or "" if there is none."""
+        texts = (violation.text for violation in self.violations if violation.kind == "lost")
+        return next(texts, "").partition(": BucketEntry")[0]
 
     def draw(self) -> Picture:
         """Draw the servers' final logs, including the entries that they truncated."""
         return server_logs(self.logs, title="The logs after the partition healed")
 
     def lines(self) -> list[str]:
-        """Return the result and the events as printable lines."""
-        if not self.has_lost_writes:
-            return [
-                f"seed {self.seed}: no data lost (put at the isolated leader: {self.put_outcome})"
-            ]
-        lost = next(violation for violation in self.violations if violation.kind == "lost")
-        details = [str(replace(lost, text=lost.text.partition(": BucketEntry")[0]))]
-        return [
-            f"seed {self.seed}: an acked write was lost",
-            *details,
-            "what happened:",
-            *self.events,
-        ]
+        """Return the events in order, and then the result."""
+        result = self.loss or f"no data lost (put at the isolated leader: {self.put_outcome})"
+        return [f"seed {self.seed}:", *self.events, f"in the end: {result}"]
 
 
 def try_rule(rule: Rule, seed: int = 1) -> RuleTrial:
@@ -90,7 +79,7 @@ async def _run_rule_trial(cluster: BaseCluster, rule: Rule, seed: int) -> RuleTr
 
 
 def _describe_events(scenario: PartitionScenario, since: Nanos) -> Iterator[str]:
-    """Describe the bucket's trace events, on the same clock as the history checker's output."""
+    """Describe the bucket's trace events, in order."""
     logs = group_logs(scenario.cluster, BUCKET)
     texts = {
         (log.name, entry.term, entry.index): entry.text
