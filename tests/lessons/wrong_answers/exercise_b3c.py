@@ -140,3 +140,8 @@ class ReplicationRejectionLowersMatch(_Base):
         super().on_append_reply(reply)
         if not reply.is_success:
             self.match[reply.sender] = reply.index
+
+
+ReplicationRejectsWithLeaderCommit = edit_solution(
+    "b3c", "wrong_reply_index", "end = len(self.log)", "end = message.commit"
+)

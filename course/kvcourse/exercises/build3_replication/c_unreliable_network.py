@@ -66,16 +66,17 @@ def _check_lost_message(factory: Callable[..., Any], seed: int) -> Iterator[Raft
 
 
 def _check_log_gap(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarness]:
-    group = RaftHarness("ab", Reference, seed=seed, peers=factory)
+    group = RaftHarness("abc", Reference, seed=seed, peers=factory)
     yield group
     group.put("a", "x=1")
     group.replicate("a")
     group.put("a", "y=2")
+    group.exchange("a", "c")  # the leader's commit index now differs from b's last index
     group.drop()
     group.put("a", "z=3")
     entries = group.state("a").log.entries
     append = AppendEntries(
-        "a", term=1, previous_index=4, previous_term=1, entries=entries[4:5], commit=3
+        "a", term=1, previous_index=4, previous_term=1, entries=entries[4:5], commit=4
     )
     group.inject("b", append)
     log = [entry.index for entry in group.consensus("b").log]
@@ -84,7 +85,7 @@ def _check_log_gap(factory: Callable[..., Any], seed: int) -> Iterator[RaftHarne
     replies = [msg for msg in group.pending("b", "a") if isinstance(msg, AppendReply)]
     is_rejected = bool(replies) and not replies[-1].is_success
     expect(is_rejected, "b sends no rejection", required, "accepts_log_gap")
-    heartbeat = AppendEntries("a", term=1, previous_index=5, previous_term=1, commit=3)
+    heartbeat = AppendEntries("a", term=1, previous_index=5, previous_term=1, commit=4)
     group.inject("b", heartbeat)
     reply = [msg for msg in group.pending("b", "a") if isinstance(msg, AppendReply)][-1]
     observed = f"b's log ends at entry 3, and b replies with index={reply.index}"

@@ -1,5 +1,6 @@
 """Draw the servers of a failed run as the verdict describes them."""
 
+from bisect import insort
 from collections import Counter
 from functools import partial
 
@@ -10,21 +11,22 @@ from kvcore.lab.diagrams.raft_logs import convert_entry, read_harness
 from kvcore.raft.custom import Entry, RequestVote
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
-from kvcore.viz.serverlogs import ServerLog, server_logs
+from kvcore.viz.serverlogs import LogEntry, Pointers, ServerLog, server_logs
 from kvcourse.exercises.build3_replication.parts import RaftMemberBase
 
 
-def defer_failure(
-    group: RaftHarness, stopped: str = "", *, is_commit_lowered: bool = False
-) -> DeferredDiagram | None:
+def defer_failure(group: RaftHarness, stopped: str = "", hint: str = "") -> DeferredDiagram | None:
     """Return a diagram of the learner's own attributes, which may differ from the stored state.
 
-    It omits the servers that the schedule speaks for, whose state doesn't match their messages.
-    `stopped` names the server that an error has stopped, if any.
+    It omits the servers that the schedule speaks for, whose state doesn't match their messages,
+    except for a candidate that has just asked for a vote. `stopped` names the server that an error
+    has stopped, if any, and `hint` is the verdict's.
     """
     if not all(_is_drawable(group.consensus(name)) for name in group.names):
         return None
-    return partial(_draw_failure, group, stopped, is_commit_lowered)
+    if hint == "match_index_decreases":
+        return partial(_draw_match_indexes, group)
+    return partial(_draw_failure, group, stopped, hint == "commit_index_decreases")
 
 
 def _is_drawable(own: object) -> bool:
@@ -33,6 +35,12 @@ def _is_drawable(own: object) -> bool:
     log, term, commit = (getattr(own, name, None) for name in ("log", "term", "commit"))
     is_log = isinstance(log, list) and all(isinstance(entry, Entry) for entry in log)
     return is_log and isinstance(term, int) and isinstance(commit, int)
+
+
+def _draw_match_indexes(group: RaftHarness) -> Picture:
+    match = group.consensus(group.leaders[0]).match
+    pointers = [Pointers(name, index, next=0) for name, index in match.items()]
+    return server_logs(read_harness(group), pointers=pointers, title=f"match is {match}")
 
 
 def _draw_failure(group: RaftHarness, stopped: str, is_commit_lowered: bool) -> Picture:
@@ -56,9 +64,19 @@ def _draw_failure(group: RaftHarness, stopped: str, is_commit_lowered: bool) -> 
         else:
             rows.append(row)
     rows = [replace(row, status="stopped") if row.name == stopped else row for row in rows]
-    if scripted := ", ".join(sorted(group.scripted_senders)):
-        title += f" (scripted, so not shown: {scripted})"
-    return server_logs(rows, title=title, is_whole_group=not scripted)
+    request = group.steps[-1].received if group.steps else None
+    if isinstance(request, RequestVote) and request.sender in group.scripted_senders:
+        insort(rows, _show_request(request), key=lambda row: row.name)
+    if hidden := ", ".join(sorted(group.scripted_senders - {row.name for row in rows})):
+        title += f" (scripted, so not shown: {hidden})"
+    return server_logs(rows, title=title, is_whole_group=not group.scripted_senders)
+
+
+def _show_request(request: RequestVote) -> ServerLog:
+    """Return a scripted candidate's row. Its request describes only the end of its log."""
+    last = LogEntry(request.last_index, request.last_term, "last entry")
+    entries = (last,) if last.index else ()
+    return ServerLog(request.sender, entries, role="candidate", term=request.term)
 
 
 def _show_own_log(row: ServerLog, log: list[Entry]) -> ServerLog:

@@ -43,7 +43,8 @@ def check(my_raft: Callable[..., Any], seeds: Iterable[int]) -> Verdict:
         required = "your own replication, with RaftMemberBase or no base class"
         raise Rejected(observed, required, hint="inherits_replica")
     run_schedules(SCHEDULES, my_raft, seeds, HINTS, walks=WALKS_PER_SEED, milestones=MILESTONES)
-    return passed(f"{len(SCHEDULES)} schedules and {WALKS_PER_SEED} random walks per seed")
+    parts = f"{len(SCHEDULES)} schedules, and a set of {WALKS_PER_SEED} random walks"
+    return passed(f"all {len(SCHEDULES) + 1} parts with each seed: {parts}")
 
 
 # Solutions, which `reveal` prints.
