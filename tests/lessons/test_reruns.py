@@ -28,6 +28,9 @@ HARMLESS_CHANGES = {
     "12": {"refill"},  # higher revisions
     "14": {"release"},  # Bo's lease has a higher revision
     "15": {"recover"},  # the next put gets a higher revision, which is still a reused one
+    "b1": {"cell-17"},  # higher revisions
+    "b4": {"cell-20"},  # the time of another failover
+    "b5": {"cell-19"},  # the value that survives is the one from the first run
 }
 
 
