@@ -67,7 +67,7 @@ class ClusterPlayer:
 
         text = repr(self)
         widget = PlayerWidget(self._cluster, self._reader)
-        still = show_widget(widget, html, text)
+        still = show_widget(widget.view, html, text)
         widget.on_change = update_still
 
 
@@ -97,7 +97,7 @@ class RunPlayer:
         if has_widgets():
             from kvcore.player.widget import RecordedWidget
 
-            show_widget(RecordedWidget(self._recording), still, repr(self))
+            show_widget(RecordedWidget(self._recording).view, still, repr(self))
         else:
             show_html(still, repr(self))
 
@@ -162,9 +162,6 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
     reader = EventReader(simulation, since, f"KV_{outcome.config.work.bucket}")
     reader.read()
     recording = reader.recording
-    recording.events = [  # omit the shutdown at the end of the run
-        event for event in recording.events if event.kind != "fault" or event.at < recording.end
-    ]
     if not outcome.violations:
         return recording
 
@@ -174,7 +171,7 @@ def _record_fault_run(outcome: FaultRunResult) -> Recording:
         moment = start + round(outcome.error_seconds * SECOND_NS)
     else:
         moment = simulation.now
-    recording.shown = reader.microseconds(moment)
+    recording.shown = min(reader.microseconds(moment), recording.end)
     violation = evidence[-1] if evidence else outcome.violations[0]
     event = PlayerEvent(recording.shown, "violation", f"Violation: {violation.text}")
     insort(recording.events, event, key=lambda each: each.at)

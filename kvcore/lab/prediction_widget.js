@@ -7,7 +7,8 @@ function append(parent, tag, properties = {}) {
   return parent.appendChild(Object.assign(document.createElement(tag), properties));
 }
 
-function render({ model, el }) {
+async function render({ model: view, el }) {
+  const model = await view.widget_manager.get_model(view.get("state_id"));
   // The form scopes the radio buttons' name to this view.
   const form = append(el, "form", { className: "kv-prediction" });
   form.addEventListener("submit", (event) => event.preventDefault());
@@ -43,9 +44,9 @@ function render({ model, el }) {
     model.set("choice", event.target.value);
     model.save_changes();
   });
-  model.on("change:choice", update);
-  model.on("change:saved", update);
+  model.on("change", update);
   update();
+  return () => model.off("change", update);
 }
 
 export default { render };

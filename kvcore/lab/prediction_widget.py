@@ -7,18 +7,18 @@ reached the kernel.
 from html import escape
 from pathlib import Path
 
-import anywidget
 import traitlets
 
 from kvcore.lab import progress_file
 from kvcore.viz.figure import show_widget
+from kvcore.viz.script_widget import ScriptWidget
 
 
-class PredictionWidget(anywidget.AnyWidget):  # type: ignore[misc]
+class PredictionWidget(ScriptWidget):
     """A question and its options. The frontend warns while `choice` differs from `saved`."""
 
-    _esm = Path(__file__).with_suffix(".js").read_text("utf-8")
-    _css = Path(__file__).with_suffix(".css").read_text("utf-8")
+    script = Path(__file__).with_suffix(".js").read_text("utf-8")
+    css = Path(__file__).with_suffix(".css").read_text("utf-8")
     question = traitlets.Unicode().tag(sync=True)
     options = traitlets.List(traitlets.Unicode()).tag(sync=True)
     choice = traitlets.Unicode().tag(sync=True)
@@ -28,7 +28,7 @@ class PredictionWidget(anywidget.AnyWidget):  # type: ignore[misc]
         """Display the widget, and save each choice in the progress file and in the notebook."""
         if (stored := progress_file.prediction(prediction_id)) in self.options:
             self.choice = self.saved = stored
-        still = show_widget(self, self._format_still(), text)
+        still = show_widget(self.view, self._format_still(), text)
 
         def save_choice(_change: object) -> None:
             progress_file.save_prediction(prediction_id, self.choice)

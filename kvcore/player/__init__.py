@@ -20,6 +20,7 @@ Notebooks open it with `kvcore.lab.player`. Only `widget.py` needs Jupyter.
     scene.js          draws the servers, clients and messages
     logs.js           draws the logs
     player.js         the caption and the controls
+    position.js       remembers where each player stopped
     live.js           sends commands to the kernel
     standalone.js     starts the player on a standalone page
 """

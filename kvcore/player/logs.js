@@ -3,13 +3,23 @@
 const ENTRY_NOTES = dictionary({
   "no-op": " (each leader begins its term with one)",
   members: " (the list of the bucket's servers)",
+  "set date": " (the leader's clock time, for a replica that has restarted or joined)",
+  expire: " (it removes values that have reached their TTL)",
 });
+const [NOT_SYNCED, BADGE_FONT, MAX_TEXT_WIDTH] = ["not on disk", "bold 11px", 120];
 const TERM_TINTS_COUNT = 6; // as in palette.py
 const [LOGS_TOP, LOGS_LEFT, ROW_HEIGHT, ENTRY_HEIGHT, ENTRY_GAP, ELLIPSIS_WIDTH] = [
   22, 38, 56, 36, 7, 16,
 ];
 
 const termTint = (term) => (term > 0 ? `term${((term - 1) % TERM_TINTS_COUNT) + 1}` : "boxed");
+
+// Return what an entry's text means. Any text but a write's names one of the server's own commands.
+function explainEntry(text) {
+  if (text.endsWith(" ✕")) return " (a delete or purge)";
+  const isCommand = text && !text.includes("=") && !text.endsWith("…");
+  return ENTRY_NOTES[text] ?? (isCommand ? " (the server's own command, not a put)" : "");
+}
 
 class LogView {
   constructor(playback, svg) {
@@ -72,7 +82,7 @@ class LogView {
       let [right, previous] = [LOGS_LEFT, 0];
       const added = {
         index,
-        width: this.measureColumn(index, termsAt(index), termsAt(index, "truncated")),
+        width: this.measureColumn(index, termsAt(index), replicas),
         newestTerm: Math.max(...termsAt(index)),
       };
       const wider = [...columns, added]
@@ -89,14 +99,38 @@ class LogView {
     return columns;
   }
 
-  measureColumn(index, terms, truncatedTerms) {
-    const widths = [...terms, ...truncatedTerms].flatMap((term) => [
+  measureColumn(index, terms, replicas) {
+    const widths = terms.flatMap((term) => [
       measureText(`#${index} term ${term}`, "11px") + 2,
-      Math.min(120, measureText(this.textOf(index, term), LABEL_FONT)),
+      Math.min(MAX_TEXT_WIDTH, measureText(this.textOf(index, term), LABEL_FONT)),
     ]);
+    for (const replica of replicas) {
+      const badge = this.labelRemoved(replica, index);
+      const width = Math.min(MAX_TEXT_WIDTH, measureText(badge, BADGE_FONT));
+      if (badge) widths.push(this.measureIndent(replica, index) + width);
+    }
     if (this.showsRevisions && terms.length > 1)
       widths.push(measureText("↑ rev 00, conflict", "11px"));
     return Math.ceil(12 + Math.max(...widths));
+  }
+
+  isSynced(replica, index) {
+    const isFirst = this.textOf(index, replica.log[index]) === "members"; // a log begins on disk
+    return isFirst || index <= (replica.synced ?? 0);
+  }
+
+  // Return the badge of a removed entry, or "". Its one cross stands for the removal.
+  labelRemoved(replica, index) {
+    const term = replica.truncated?.[index];
+    if (!term || term === replica.log?.[index]) return "";
+    const text = this.textOf(index, term).replace(/^✗ /, "");
+    return `× ${text.replace(/(.*) ✕$/, "delete $1") || `#${index}`}`;
+  }
+
+  // A badge shares the line below an entry with the remark that it is not on disk.
+  measureIndent(replica, index) {
+    const isShared = replica.log?.[index] && !this.isSynced(replica, index);
+    return isShared ? measureText(NOT_SYNCED, "11px") + 8 : 0;
   }
 
   renderRow(name, replica, columns, y) {
@@ -138,10 +172,10 @@ class LogView {
     const [key, text] = [`entry ${server} ${index}`, this.textOf(index, term)];
     const isConflict = term < newestTerm;
     const isCommitted = index <= (replica.commit ?? 0);
-    const isSynced = index <= (replica.synced ?? 0) || text === "members"; // a log begins on disk
+    const isSynced = this.isSynced(replica, index);
     const revision = isCommitted && this.revisions[`${index}.${term}`];
     const description = [
-      `#${index} ${text || "an entry"}${ENTRY_NOTES[text] ?? (text.endsWith(" ✕") ? " (a delete or purge)" : "")}, of term ${term}.`,
+      `#${index} ${text || "an entry"}${explainEntry(text)}, of term ${term}.`,
       `${server} ${isCommitted ? "knows that" : "doesn't know whether"} it is committed.`,
       revision && `It was stored as revision ${revision}.`,
       !isSynced && "It is not on disk yet, so a power cut could lose it.",
@@ -150,26 +184,29 @@ class LogView {
     ]
       .filter(Boolean)
       .join(" ");
-    const hasRoom = (replica.truncated?.[index] ?? term) === term;
     let [remark, color] = [revision && this.showsRevisions ? `↑ rev ${revision}` : "", "follower"];
-    if (isConflict) [remark, color] = [remark ? `${remark}, conflict` : "↑ conflict", "lost"];
-    else if (!isSynced) [remark, color] = ["not on disk", "unknown"];
+    const hasBadge = this.labelRemoved(replica, index);
+    if (hasBadge) remark = "";
+    if (isConflict && !hasBadge)
+      [remark, color] = [remark ? `${remark}, conflict` : "↑ conflict", "lost"];
+    else if (!isSynced) [remark, color] = [NOT_SYNCED, "unknown"];
     return html`<g ${selectable(key, description, this.chosen === key)} transform="translate(${x} ${y})">
       <rect width="${width}" height="${isCommitted ? ENTRY_HEIGHT : 17}" rx="3" class="${termTint(term)}"/>
       <rect width="${width}" height="${ENTRY_HEIGHT}" rx="3" class="entry ${isCommitted ? "" : "dashed"}"/>
       <text x="6" y="13" class="small">#${index}</text>
       <text x="${width - 6}" y="13" class="small" text-anchor="end">term ${term}</text>
       <text x="6" y="30" class="bold">${clipText(text, width - 12, LABEL_FONT)}</text>
-      <text x="4" y="47" class="small ${color}">${hasRoom ? remark : ""}</text></g>`;
+      <text x="4" y="47" class="small ${color}">${remark}</text></g>`;
   }
 
   renderRemoved(server, replica, { index, x, width }, y) {
-    const term = replica.truncated?.[index];
-    if (!term || term === replica.log?.[index]) return null;
+    const badge = this.labelRemoved(replica, index);
+    if (!badge) return null;
+    const [term, indent] = [replica.truncated[index], this.measureIndent(replica, index)];
     const [key, text] = [`removed ${server} ${index}`, this.textOf(index, term)];
     const description = `#${index} ${text || "an entry"}, of term ${term}, was truncated from the log of ${server}, or lost with its unsynced writes.`;
-    return html`<g ${selectable(key, description, this.chosen === key)} transform="translate(${x} ${y + (replica.log?.[index] ? ENTRY_HEIGHT : 10)})">
-      <rect width="${width}" height="15" rx="3" class="lost"/>
-      <text x="4" y="11" class="small bold ground">${clipText(`× ${text || `#${index}`}`, width - 8, "bold 11px")}</text></g>`;
+    return html`<g ${selectable(key, description, this.chosen === key)} transform="translate(${x + indent} ${y + (replica.log?.[index] ? ENTRY_HEIGHT : 10)})">
+      <rect width="${width - indent}" height="15" rx="3" class="lost"/>
+      <text x="4" y="11" class="small bold ground">${clipText(badge, width - indent - 8, BADGE_FONT)}</text></g>`;
   }
 }

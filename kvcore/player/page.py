@@ -15,6 +15,7 @@ _SCRIPTS = (
     "scene.js",
     "logs.js",
     "player.js",
+    "position.js",
     "live.js",
 )
 _PAGE = """<!doctype html>

@@ -1,5 +1,7 @@
 // Says when a control's inputs are not at the positions that the kernel last drew.
 const DELAY_MS = 1500; // An ordinary redraw is faster, so the note doesn't flash.
+// ipywidgets omits the general "change" event when a slider rounds a typed value to its step.
+const CHANGES = "change:value change:index change:drawn";
 const RERUN = "If it doesn't update, run the setup cells, then this section's cells up to here.";
 
 function hasMoved(input, state) {
@@ -9,7 +11,8 @@ function hasMoved(input, state) {
   );
 }
 
-async function render({ model, el }) {
+async function render({ model: view, el }) {
+  const model = await view.widget_manager.get_model(view.get("state_id"));
   const ids = Object.keys(model.get("drawn"));
   const inputs = await Promise.all(ids.map((id) => model.widget_manager.get_model(id)));
   const press = model.get("button") && `Press “${model.get("button")}”. `;
@@ -28,9 +31,11 @@ async function render({ model, el }) {
     }
   }
 
-  for (const input of inputs) input.on("change", update);
-  model.on("change:drawn", update);
+  for (const each of [model, ...inputs]) each.on(CHANGES, update);
   update();
+  return () => {
+    for (const each of [model, ...inputs]) each.off(CHANGES, update);
+  };
 }
 
 export default { render };

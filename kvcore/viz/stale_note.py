@@ -7,15 +7,16 @@ inputs' positions with those that the kernel last drew.
 from pathlib import Path
 from typing import Any
 
-import anywidget
 import traitlets
 
+from kvcore.viz.script_widget import ScriptWidget
 
-class StaleNote(anywidget.AnyWidget):  # type: ignore[misc]
+
+class StaleNote(ScriptWidget):
     """A note that the frontend shows while the inputs differ from `drawn`."""
 
-    _esm = Path(__file__).with_suffix(".js").read_text("utf-8")
-    _css = Path(__file__).with_suffix(".css").read_text("utf-8")
+    script = Path(__file__).with_suffix(".js").read_text("utf-8")
+    css = Path(__file__).with_suffix(".css").read_text("utf-8")
     drawn = traitlets.Dict().tag(sync=True)  # by model ID: the input's state at the last redraw
     button = traitlets.Unicode().tag(sync=True)  # the label of the button that redraws, if any
     values = ""  # of the last redraw, in words; "" while the code still states them
@@ -24,8 +25,8 @@ class StaleNote(anywidget.AnyWidget):  # type: ignore[misc]
 def add_stale_note(interactive: Any) -> StaleNote:
     """Insert the note between the inputs of an `ipywidgets.interactive` and its picture."""
     for child in interactive.children:
-        if isinstance(child, StaleNote):
-            return child  # it is shown a second time
+        if isinstance(note := getattr(child, "owner", None), StaleNote):
+            return note  # it is shown a second time
     inputs = [each for each in interactive.kwargs_widgets if each in interactive.children]
     note = StaleNote(drawn={each.model_id: {} for each in inputs})
 
@@ -44,7 +45,7 @@ def add_stale_note(interactive: Any) -> StaleNote:
         interactive.manual_button.on_click(record_positions)
     else:
         record_positions()
-    interactive.children = (*interactive.children[:-1], note, interactive.out)
+    interactive.children = (*interactive.children[:-1], note.view, interactive.out)
     return note
 
 

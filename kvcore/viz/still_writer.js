@@ -15,7 +15,8 @@ function write(model) {
   }
 }
 
-function initialize({ model }) {
+async function initialize({ model: view }) {
+  const model = await view.widget_manager.get_model(view.get("state_id"));
   model.on("change:bundle", () => write(model));
   write(model);
 

@@ -6,13 +6,14 @@ It does restore widgets. So a widget without a view writes the still into the no
 
 from pathlib import Path
 
-import anywidget
 import traitlets
 
+from kvcore.viz.script_widget import ScriptWidget
 
-class StillWriter(anywidget.AnyWidget):  # type: ignore[misc]
+
+class StillWriter(ScriptWidget):
     """A model whose frontend replaces the still that follows the view of `widget_id`."""
 
-    _esm = Path(__file__).with_suffix(".js").read_text("utf-8")
+    script = Path(__file__).with_suffix(".js").read_text("utf-8")
     widget_id = traitlets.Unicode().tag(sync=True)
     bundle = traitlets.Dict().tag(sync=True)  # the still, by MIME type

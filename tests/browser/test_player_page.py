@@ -147,6 +147,40 @@ def test_keys_step_and_jump(page):
     assert now.inner_text() == elected
 
 
+# Draws one entry that has replaced a lost one, and returns its labels with their boxes.
+DRAW_REPLACED_ENTRY = """([lost, text]) => {
+    const replica = {role: "follower", last: 1, synced: 0, log: {1: 2}, truncated: {1: 1}};
+    const root = document.body.appendChild(document.createElement("div"));
+    const shown = new player.constructor(root, {
+        servers: ["n1"], begin: 0, end: 0, shown: 0, group: "g", start: 0, beatsStart: 0,
+        events: [], beats: [], timers: {}, texts: {g: {"1.1": lost, "1.2": text}},
+        state: {groups: {g: {replicas: {n1: replica}}}},
+    });
+    const texts = [...root.querySelectorAll(".logs .thing > text:last-child")].map(
+        (each) => [each.textContent, each.getBoundingClientRect().toJSON()]);
+    const description = root.querySelector("[data-key^=entry]").ariaLabel;
+    shown.observer.disconnect();
+    root.remove();
+    return [texts, description];
+}"""
+
+
+@pytest.mark.parametrize(
+    ("lost", "badge", "text", "explanation"),
+    [
+        ("✗ k1=c2.17", "× k1=c2.17", "set date", "set date (the leader's clock time"),
+        ("k1 ✕", "× delete k1", "create consumer", "(the server's own command, not a put)"),
+        ("k1=1", "× k1=1", "a=1", "a=1, of term 2"),
+    ],
+)
+def test_entry_is_explained_and_its_labels_are_whole(page, lost, badge, text, explanation):
+    texts, description = page.evaluate(DRAW_REPLACED_ENTRY, [lost, text])
+    (remark, left), (shown, right) = texts
+    assert (remark, shown) == ("not on disk", badge)
+    assert left["right"] < right["left"]
+    assert explanation in description
+
+
 PAYLOAD = '" data-injected="\'></title></option><img data-injected src=x onerror=alert(1)>'
 
 # Replaces each field of a recording in turn, and then each name, and draws the result.
@@ -223,13 +257,17 @@ def test_discarded_view_does_not_unsubscribe_next_view(page, run):
             const file = URL.createObjectURL(new Blob([code], {type: "text/javascript"}));
             const view = (await import(file)).default;
             const commands = [];
-            const model = {get: () => part, on() {}, off() {}, send: (m) => commands.push(m.do)};
+            const model = {
+                get: (name) => (name === "part" ? part : []), on() {}, off() {},
+                send: (message) => commands.push(message.do),
+                widget_manager: {get_model: () => model},
+            };
             const notebook = document.createElement("div");
             notebook.className = "jp-NotebookPanel";
             notebook.innerHTML = "<div class=jp-InputPrompt>[*]:</div><div></div>";
             const render = () => view.render({model, el: notebook.lastChild});
-            render()();
-            const leave = render();
+            (await render())();
+            const leave = await render();
             notebook.firstChild.textContent = "[1]:";
             while (!commands.length) await new Promise((done) => setTimeout(done, 10));
             leave();

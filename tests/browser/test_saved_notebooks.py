@@ -31,22 +31,15 @@ def draw(size=1):
 show_widget(ipywidgets.interactive(draw))
 ipywidgets.Button(description="my own")
 """
-
-
-def open_new_notebook(lab):
-    path = lab.js(
-        """const contents = app.serviceManager.contents;
-        const {path} = await contents.newUntitled({type: 'notebook'});
-        const file = await contents.get(path);
-        file.content.metadata.kernelspec = {name: 'python3', display_name: 'Python 3'};
-        // As in a half-finished lesson, one cell is never run.
-        file.content.cells = [{cell_type: 'code', id: 'unrun', source: '', outputs: [],
-                               execution_count: null, metadata: {}}];
-        await contents.save(path, file);
-        return path;"""
-    )
-    lab.open(path)
-    return path
+MANUAL_CONTROL = """size = ipywidgets.FloatSlider(0.3, min=0.1, max=1)
+show_widget(ipywidgets.interactive(lambda size: draw(round(size)), {"manual": True}, size=size))"""
+# anywidget imports a module from a Blob, and gives up on it after two seconds.
+DELAY_MODULES = """window.Blob = class extends Blob {
+    constructor(parts, options) {
+        const delay = "await new Promise(done => setTimeout(done, 2100));";
+        super(options?.type === "text/javascript" ? [delay, ...parts] : parts, options);
+    }
+};"""
 
 
 def choose(lab, option):
@@ -80,7 +73,7 @@ def test_down_key_stops_at_prediction_and_explanation_is_folded(lab, screenshots
 
 
 def test_prediction_is_labeled_wraps_and_works_by_keyboard(lab):
-    open_new_notebook(lab)
+    lab.open_new_notebook()
     lab.run(PREDICTION.format("keyboard"))
     group = lab.page.get_by_role("group", name="Is <a> stored?")
     group.get_by_role("radio").first.press("ArrowDown")
@@ -105,10 +98,29 @@ def use_widgets(lab):
     stills.get_by_alt_text("diagram 2").wait_for(state="attached")
 
 
+def test_widgets_that_load_slowly_receive_updates(lab):
+    lab.open_new_notebook()
+    lab.js(DELAY_MODULES)
+    lab.run(PREDICTION.format("slow") + "predict('slow', answer='yes')\n" + OTHER_WIDGETS)
+    lab.page.get_by_role("radio", name="yes", checked=True).wait_for()  # sent during the delay
+    use_widgets(lab)
+    lab.page.locator(".kv-player summary:has-text('crash')").wait_for()
+
+    lab.run(MANUAL_CONTROL)
+    control = lab.page.locator(".widget-interact").last
+    for state in ("visible", "detached"):
+        control.get_by_role("button").click()
+        control.get_by_alt_text("diagram").wait_for()
+        control.locator(".widget-readout").fill("0.8")  # which the slider rounds to 0.7999…
+        lab.page.keyboard.press("Enter")
+        control.get_by_text("This picture is out of date").wait_for(state=state)
+    lab.js("window.Blob = Object.getPrototypeOf(Blob);")
+
+
 @pytest.mark.parametrize("ending", ["shutdown", "restartKernel"])
 def test_reopened_notebook_shows_stills(ending, lab, jupyter, screenshots):
     page = lab.page
-    path = open_new_notebook(lab)
+    path = lab.open_new_notebook()
     lab.run(PREDICTION.format(ending))
     lab.run(OTHER_WIDGETS)
     if ending == "shutdown":  # a reload makes JupyterLab forget the IDs of the stills

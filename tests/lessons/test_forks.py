@@ -20,7 +20,7 @@ def fork_and_crash(_result):
 
     get_ipython().events.unregister("post_run_cell", fork_and_crash)
     *_, widget = (each for each in _instances.values() if isinstance(each, PlayerWidget))
-    widget.handle_command({"do": "fork", "at": widget.part["begin"], "count": 0})
+    widget.handle_command({"do": "fork", "at": widget.recording.begin, "count": 0})
     calls = [["crash", server.name] for server in widget.cluster.servers]
     widget.handle_command({"do": "call", "calls": calls})
 

@@ -374,6 +374,25 @@ def test_single_server_reverts_to_synced_value_after_power_cut():
     assert state["groups"][GROUP]["values"] == {"colour": "blue"}
 
 
+def test_leaders_next_write_clears_all_of_its_lost_entries():
+    async def cut(simulation):
+        kv = await (await simulation.connect()).jetstream().create_key_value(bucket="b")
+        await asyncio.sleep(130)  # it syncs every two minutes
+        for number in range(20):
+            await kv.put(f"key{number}", b"1")
+        simulation.power_cut("n1")
+        simulation.restart("n1")
+        await (await (await simulation.connect()).jetstream().key_value("b")).put("a", b"1")
+
+    with Simulation(1, seed=3, sync="interval") as simulation:
+        simulation.run(cut(simulation))
+        events = EventReader(simulation).read()["events"]
+    lost = next(each for each in events if each["kind"] == "loss")["change"]
+    assert len(lost["groups"][GROUP]["replicas"]["n1"]["truncated"]) > 1
+    state = state_after(each.get("change", {}) for each in events)
+    assert state["groups"][GROUP]["replicas"]["n1"]["truncated"] == {}
+
+
 def test_values_match_bucket_after_committed_entries_are_lost():
     async def cut(simulation):
         kv = await create_bucket(simulation)

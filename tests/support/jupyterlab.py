@@ -44,6 +44,22 @@ class Lab:
             name,
         )
 
+    def open_new_notebook(self) -> str:
+        """Create and open a notebook, and return its path."""
+        path: str = self.js(
+            """const contents = app.serviceManager.contents;
+            const {path} = await contents.newUntitled({type: 'notebook'});
+            const file = await contents.get(path);
+            file.content.metadata.kernelspec = {name: 'python3', display_name: 'Python 3'};
+            // As in a half-finished lesson, one cell is never run.
+            file.content.cells = [{cell_type: 'code', id: 'unrun', source: '', outputs: [],
+                                   execution_count: null, metadata: {}}];
+            await contents.save(path, file);
+            return path;"""
+        )
+        self.open(path)
+        return path
+
     def close(self) -> None:
         """Close the open lesson, if any, without saving, and shut down its kernel."""
         self.js(

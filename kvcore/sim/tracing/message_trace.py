@@ -51,6 +51,7 @@ from kvcore.sim.tracing.traced_replica import STATE_CHANGES
 from kvcore.trace import Field, Trace
 
 _MAX_DESCRIBED_ENTRIES = 32
+_NEVER: Nanos = 2**63
 _HISTORY_KINDS = STATE_CHANGES | FAULT_KINDS | {"vote", "sync"}
 
 # Time, server, kind, peer, chunk number, data. The garbage collector does not track a tuple of
@@ -79,6 +80,8 @@ class TraceRecords:
         # record is paired with the number of trace records before it.
         self._history: deque[tuple[int, Trace]] = deque(maxlen=limits.MAX_HISTORY_RECORDS)
         self._count = self._history_count = 0  # including evicted records
+        self._end: tuple[int, int] | None = None
+        self.ended_at: Nanos = _NEVER  # see `mark_end`
         self.has_drift = False  # whether any server's clock has drifted
         self.on_event: Callable[[Trace], None] | None = None  # for state changes and faults
         self.watchers: list[Callable[[Trace], None]] = []  # for those and the details
@@ -140,11 +143,12 @@ class TraceRecords:
 
         For speed, this skips server status frames, and heartbeats sent before `beats_since`.
         """
-        newer = list(islice(reversed(self._records), self._count - mark[0]))
-        history = list(islice(reversed(self._history), self._history_count - mark[1]))
+        end, count, details = self.newest, self._count, self._history_count
+        newer = list(islice(reversed(self._records), count - end[0], count - mark[0]))
+        history = list(islice(reversed(self._history), details - end[1], details - mark[1]))
         others = (
             (position, record)
-            for position, record in enumerate(reversed(newer), self._count - len(newer))
+            for position, record in enumerate(reversed(newer), end[0] - len(newer))
             if not (isinstance(record, Trace) and record.kind in _HISTORY_KINDS)
         )
         for _, record in merge(reversed(history), others, key=lambda pair: pair[0]):
@@ -157,7 +161,11 @@ class TraceRecords:
     @property
     def newest(self) -> tuple[int, int]:
         """An opaque marker of the current end of the trace, for `newer_than`."""
-        return self._count, self._history_count
+        return self._end or (self._count, self._history_count)
+
+    def mark_end(self) -> None:
+        """End the run for `newer_than`, which omits the teardown that follows."""
+        self._end, self.ended_at = self.newest, self._clock.now
 
     def start_of(self, count: int) -> Nanos:
         """Return the start time of the last `count` records, or 0 if that is the whole trace."""
