@@ -38,8 +38,10 @@ def _is_drawable(own: object) -> bool:
 
 
 def _draw_match_indexes(group: RaftHarness) -> Picture:
-    match = group.consensus(group.leaders[0]).match
-    pointers = [Pointers(name, index, next=0) for name, index in match.items()]
+    match = group.consensus(group.names[0]).match
+    pointers = [
+        Pointers(name, index, next=0) for name, index in match.items() if type(index) is int
+    ]
     return server_logs(read_harness(group), pointers=pointers, title=f"match is {match}")
 
 
