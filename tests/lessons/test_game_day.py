@@ -41,6 +41,8 @@ def test_long_partition_exposes_a_rollout_that_trusts_silence():
     assert result.hint_id == "16d.spreads_bad_release"
     assert result.verdict.score == (2, 4)
     assert "unhealthy 6" in result.verdict.diagram().alt
+    start, end = (line for line in result.verdict.trace if line.endswith("restarts"))
+    assert ("fault starts" in start, "fault ends" in end) == (True, True)
 
 
 def test_rollout_may_use_a_monotonic_deadline():
