@@ -11,6 +11,9 @@ repeats it up to the deepest choice point with an untried option, and takes that
         while enabled_events:
             execute(interleavings.pick(enabled_events))
 
+If the same choices lead to other options, as when the code keeps state between runs, the search
+continues from there, and is never `complete`.
+
 There is no partial-order reduction: equivalent interleavings are all run.
 """
 
@@ -29,6 +32,7 @@ class Interleavings:
         self._taken: list[int] = []  # the option taken at each choice of this run
         self._option_counts: list[int] = []  # at each choice point
         self._depth = 0  # choices made so far in this run
+        self._is_repeatable = True
 
     def more(self) -> bool:
         """Start the next run, or return False if no interleaving is left or `bound` is reached."""
@@ -44,31 +48,29 @@ class Interleavings:
     def complete(self) -> bool:
         """Whether every interleaving has been run."""
         pairs = zip(self._taken, self._option_counts, strict=True)
-        return self.count > 0 and all(taken == options - 1 for taken, options in pairs)
+        is_last = all(taken == options - 1 for taken, options in pairs)
+        return self.count > 0 and is_last and self._is_repeatable
 
     def pick(self, options: Sequence[T]) -> T:
-        """Return the option to take at the current choice point.
-
-        Raises:
-            RuntimeError: The code under test is not deterministic.
-        """
-        if self._depth == len(self._taken):
+        """Return the option to take at the current choice point."""
+        if self._option_counts[self._depth : self._depth + 1] != [len(options)]:
+            self._forget_deeper_choices()
             self._taken.append(0)
             self._option_counts.append(len(options))
-        if self._option_counts[self._depth] != len(options):
-            raise RuntimeError(
-                "the same choices led to different options: the run is not repeatable"
-            )
         self._depth += 1
         return options[self._taken[self._depth - 1]]
 
     def _backtrack(self) -> bool:
         """Backtrack to the deepest choice point with an untried option, and select that option."""
-        if self.complete:
-            return False
-        del self._taken[self._depth :], self._option_counts[self._depth :]
-        while self._taken[-1] == self._option_counts[-1] - 1:
+        self._forget_deeper_choices()
+        while self._taken and self._taken[-1] == self._option_counts[-1] - 1:
             self._taken.pop()
             self._option_counts.pop()
-        self._taken[-1] += 1
-        return True
+        if self._taken:
+            self._taken[-1] += 1
+        return bool(self._taken)
+
+    def _forget_deeper_choices(self) -> None:
+        """Drop the choices of earlier runs that this run has not repeated."""
+        self._is_repeatable &= self._depth == len(self._taken)
+        del self._taken[self._depth :], self._option_counts[self._depth :]

@@ -1,6 +1,7 @@
 """Checks report and replay what failed, and apply only the stated limits."""
 
 import asyncio
+import re
 from contextlib import suppress
 
 import pytest
@@ -9,7 +10,7 @@ from nats.js.errors import KeyWrongLastSequenceError
 from kvcore.lab.authoring import Rejected
 from kvcore.lab.checks.exercise import get, grade
 from tests.support.grading import TIMEOUT_FACTOR
-from tests.support.wrong_answers import edit_solution
+from tests.support.wrong_answers import edit_solution, load_wrong_answers
 
 pytestmark = pytest.mark.slow
 
@@ -92,8 +93,9 @@ def test_retry_with_long_pauses_passes(key, seconds):
 @pytest.mark.parametrize(
     ("key", "old", "new", "text"),
     [
-        ("03a", ", last=entry.revision", "", "rejected because it expected 'page1' not to exist"),
-        ("03a", "last=entry.revision", "last=number", " more …, "),
+        ("03a", ", last=entry.revision", "", "updates page1 to 118 if the key does not exist"),
+        ("03a", "last=entry.revision", "last=entry.value", "updates page1 to 118 with last=b'117'"),
+        ("03a", "return number", "pass", " more …, "),
         ("06b", "sleep(0.2)", "sleep(200)", "never returned in 120 simulated seconds"),
         ("06b", "update(key, value, last=revision)", "put(key, value)", "another writer was first"),
         (
@@ -109,6 +111,20 @@ def test_verdict_says_briefly_what_happened(key, old, new, text):
     observed = grade_edit(key, old, new).verdict.observed
     assert text in observed
     assert len(observed) < 250
+
+
+@pytest.mark.parametrize(
+    ("key", "name", "steps"),
+    [
+        ("03a", "increment_retries_any_error", "update times out.*reads page1: 117.*revision 702"),
+        ("03a", "increment_trusts_matching_value", "no reply.*other puts.*update times out"),
+        ("06b", "store_once_trusts_history_after_get", "rejected.*reads oil.*reads the history"),
+    ],
+)
+def test_trace_is_in_the_order_of_events(key, name, steps):
+    answer = load_wrong_answers(key)[name].value
+    trace = grade(key, (answer,), timeout_factor=TIMEOUT_FACTOR).verdict.trace
+    assert re.search(steps, " ".join(trace))
 
 
 def test_commit_rule_that_never_commits_fails_the_no_op_case():

@@ -54,7 +54,7 @@ def test_check_rejects_mutants(exercise_id, monkeypatch):
             continue
         result = grade(exercise_id, mutant.load(names))
         print(f"{result!r} {name}")
-        if result.status == "UNKNOWN":
+        if result.status == "UNKNOWN" or result.hint_id.endswith(".unexpected"):
             problems.append(f"Bug in the check: {name}\n{result.text}")
         elif result and name not in harmless:
             problems.append(f'# Survived\n[[harmless]]\nmutant = {json.dumps(name)}\nreason = ""')

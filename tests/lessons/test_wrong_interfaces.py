@@ -44,7 +44,7 @@ def test_wrong_interface_is_rejected():
         solution = right_answers(key)[0].ordered(get(key).names)
         for mistake in FUNCTIONS if find_functions(solution) else ():
             result = grade(key, imitate(solution, mistake), timeout_factor=TIMEOUT_FACTOR)
-            if result.status != "NOT YET":
+            if result.status != "NOT YET" or result.hint_id.endswith(".unexpected"):
                 not_rejected.append(f"{mistake}: {result.text}")
     gc.collect()  # or an unawaited coroutine warns in a later test, outside the filter above
     assert not_rejected == []

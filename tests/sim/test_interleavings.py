@@ -51,14 +51,12 @@ def test_a_run_without_choices_is_one_order():
     assert (orders.count, leaves, orders.complete) == (1, [()], True)
 
 
-def test_rejects_nondeterministic_run():
-    orders = Interleavings()
-    assert orders.more()
-    orders.pick("AB")
-    orders.pick("AB")
-    assert orders.more()
-    with pytest.raises(RuntimeError, match="not repeatable"):
-        orders.pick("ABC")
+@pytest.mark.parametrize(("later", "expected"), [(["ABC"], ["A", "B", "C"]), ([], [""])])
+def test_search_continues_if_runs_are_not_repeatable(later, expected):
+    orders, runs = Interleavings(), []
+    while orders.more():
+        runs.append("".join(map(orders.pick, later if runs else ["AB", "AB"])))
+    assert (runs, orders.complete) == (["AA", *expected], False)
 
 
 async def put_after_get(kv, key):

@@ -27,6 +27,7 @@ from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.custom_code import from_numpy
 from kvcore.lab.checks import sandbox
 from kvcore.lab.checks.feedback import clip, short_repr
+from kvcore.lab.checks.slips import note_returned_call
 from kvcore.limits import SECOND_NS
 
 VIRTUAL_SECONDS = 600.0
@@ -49,10 +50,22 @@ def in_simulation(
     """
 
     async def main(cluster: BaseCluster) -> T:
-        with sandbox.extend_trace(lambda: format_recent_messages(cluster)):
-            return await scenario(cluster, *answers, seed)
+        try:
+            with sandbox.extend_trace(lambda: format_recent_messages(cluster)):
+                return await scenario(cluster, *answers, seed)
+        finally:
+            _silence_abandoned_tasks(asyncio.get_running_loop())
 
     return run_isolated(main, seed=seed, servers=servers, **options)
+
+
+def _silence_abandoned_tasks(loop: asyncio.AbstractEventLoop) -> None:
+    """Ignore errors of tasks once the loop is closed.
+
+    asyncio reports them when a task is freed, which may be during the next check or another cell.
+    """
+    report = loop.get_exception_handler() or type(loop).default_exception_handler
+    loop.set_exception_handler(lambda _, event: None if loop.is_closed() else report(loop, event))
 
 
 def format_recent_messages(cluster: BaseCluster) -> tuple[str, ...]:
@@ -80,6 +93,7 @@ async def call_answer(
     try:
         async with asyncio.timeout(seconds) as limit:
             value = function(*arguments)
+            note_returned_call(value)
             if inspect.iscoroutine(value):
                 value = await sandbox.await_limited(value)
                 if inspect.iscoroutine(value):

@@ -22,11 +22,19 @@ get_text_latin_1 = edit("wrong_encoding", "utf-8", "latin-1")
 get_text_lone_surrogates = edit("mishandles_invalid_utf8", "backslashreplace", "surrogateescape")
 get_text_strict_decode = edit("mishandles_invalid_utf8", "backslashreplace", "strict")
 get_text_drops_bytes = edit("mishandles_invalid_utf8", "backslashreplace", "ignore")
+get_text_returns_entry = edit("returns_entry", f'(entry.value or b""){DECODE}', "entry")
+get_text_never_decodes = edit("uncalled", DECODE, ".decode")
+get_text_prints = edit("prints", f'return (entry.value or b""){DECODE}', "print(entry.value)")
 
 
-@wrong_answer(hint="")
+@wrong_answer(hint="returns_none")
 async def get_text_returns_nothing(kv, key):
     await kv.status()
+
+
+@wrong_answer(hint="await")
+def get_text_is_not_async(kv, key):
+    return kv.get(key)
 
 
 @wrong_answer(hint="mishandles_missing_key")

@@ -79,7 +79,7 @@ def can_grant_vote_skips_log_check_in_later_term(me, request):
     )
 
 
-@wrong_answer(hint="async_rule")
+@wrong_answer(hint="async")
 async def can_grant_vote_returns_coroutine(me, request):
     return not _voted_for_another(me, request) and _is_up_to_date(me, request)
 

@@ -135,6 +135,10 @@ def _diagnose(result: object, hint: str) -> str:
     """Return the hint key for a wrong result; `hint` names the mistake that the input provokes."""
     if hint in ("mishandles_missing_key", "ignores_delete", "mishandles_invalid_utf8"):
         return hint
+    if isinstance(result, KeyValue.Entry):
+        return "returns_entry"
+    if result is None and not hint:
+        return "returns_none"
     if isinstance(result, bytes) or (isinstance(result, str) and result.startswith("b'")):
         return "value_not_decoded"
     return "" if hint == "wrong_encoding" and "üß" in str(result) else hint
@@ -151,6 +155,8 @@ def _diagnose(result: object, hint: str) -> str:
     wrong={
         "wrong_key": WRONG_KEY_HINT,
         "value_not_decoded": "The value is bytes. Return the decoded str, not the bytes or their repr.",
+        "returns_entry": "That is the whole entry. Which of its attributes holds the bytes, and how do you turn them into a str?",
+        "returns_none": "The key has a value, but your function returned None. Does every path end with a `return`? Does an `except` hide an error?",
         "strips_newline": "Whitespace and newlines are part of the stored value. Does your function preserve them?",
         "mishandles_missing_key": "Does kv.get return or raise for a missing key? What must your function return to distinguish it from an empty value?",
         "lists_all_keys": "kv.keys and kv.history raise NoKeysError if they find nothing. Which method reads a single value, and what does it raise for a missing key?",

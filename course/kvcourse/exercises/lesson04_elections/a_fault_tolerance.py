@@ -67,6 +67,7 @@ CHOICES = {
 @exercise(
     "04a",
     names=("tolerates", "replication_factor"),
+    has_independent_parts=True,
     seeds=2,
     hints=(
         "How many replicas must stay up to be more than half of all replicas?",

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from copy import deepcopy
 from functools import partial
-from inspect import iscoroutinefunction
 from itertools import product
 from types import CellType, FunctionType
 from typing import Any, NoReturn, TypeAlias
@@ -77,18 +76,13 @@ _SAFETY_REQUIREMENT = "at most one leader per term, and each new leader has all 
         "pre_vote_ignores_log": "A pre-vote asks whether you would grant the real vote. Would you, if the candidate's log lacks your entries?",
         "denies_valid_candidate": "The two remaining servers can't elect a leader. Which of them must grant its vote, and what does your function return for it?",
         "denies_repeated_request": "The reply was lost, so the same candidate asks again. Can granting the vote again create a second leader?",
-        "async_rule": "An async function returns a coroutine, which is always truthy. The arguments hold everything you need, so use a plain `def`.",
+        "async": "An async function returns a coroutine, which is always truthy. The arguments hold everything you need, so use a plain `def`.",
         "keeps_vote_across_terms": "The vote in `me.voted_for` was cast in `me.term`. Does it apply to a later term?",
     },
     compare="Tuples compare the way Raft does: term first, then index. The longer solution tests one condition at a time. Both are stateless, because `me` holds everything they need.",
 )
 def check(learner: Any, seeds: Iterable[int]) -> Verdict:
     """Check the rule across a restart, in the model checker, on log pairs and in a cluster."""
-    if iscoroutinefunction(learner):
-        observed = "can_grant_vote returned a coroutine"
-        raise Rejected(
-            observed, "True or False; the function is called, not awaited", hint="async_rule"
-        )
     states = 0
     for seed in seeds:
         if not states:  # only with the first seed
