@@ -1,23 +1,25 @@
-"""Keep the top of a cell's output in view after Shift+Enter.
+"""Keep a cell's output in view after Shift+Enter.
 
 JupyterLab scrolls to the next cell before the output arrives. The browser's scroll anchoring then
-holds that cell in place, so a tall output grows upward and out of view.
+holds that cell in place, so a tall output grows upward and out of view. Without anchoring it grows
+downward, so `scrolling.js` scrolls to the rest of a verdict.
 """
 
 from importlib.util import find_spec
+from pathlib import Path
 
 from kvcore.viz.figure import has_widgets
 
 
-def disable_scroll_anchoring() -> None:
-    """Add a CSS rule to the notebook's page, if the kernel has widgets."""
+def keep_outputs_in_view() -> None:
+    """Add a CSS rule and a script to the notebook's page, if the kernel has widgets."""
     if not (has_widgets() and find_spec("anywidget")):
         return
     import anywidget
 
-    class ScrollStyle(anywidget.AnyWidget):  # type: ignore[misc]
-        _esm = "export default {};"
+    class Scrolling(anywidget.AnyWidget):  # type: ignore[misc]
+        _esm = Path(__file__).with_suffix(".js").read_text("utf-8")
         _css = ".jp-Notebook .jp-WindowedPanel-outer { overflow-anchor: none; }"
 
-    # anywidget loads the CSS of a widget that is never displayed, so no cell needs an output.
-    ScrollStyle()
+    # anywidget loads a widget that is never displayed, so no cell needs an output.
+    Scrolling()

@@ -1,9 +1,9 @@
-"""After Shift+Enter, a tall output begins in view."""
+"""After Shift+Enter, a tall output begins in view, and a verdict is in view as a whole."""
 
 import pytest
 
 from kvcore.lessons import GLOSSARY
-from tests.support.wait import PAGE_S
+from tests.support.wait import PAGE_S, eventually
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
 
@@ -11,7 +11,10 @@ pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
 TALL_OUTPUT = """import os
 while not os.path.exists({signal!r}):
     pass
-print(*range(60), "last line", sep="\\n")"""
+{show}("\\n".join([*map(str, range({lines})), "last line"]))"""
+SHOW_PANEL = """from kvcore.lab.panels import render_preformatted, show_panel
+def show(text):
+    show_panel("NOT YET", render_preformatted(text), text=text)"""
 APPEND_CELLS = """
     const filler = {cell_type: 'code', source: '#\\n'.repeat(10)};
     const added = [{cell_type: 'code', source: given}, filler, filler, filler];
@@ -20,24 +23,34 @@ APPEND_CELLS = """
     lesson.content.activeCellIndex = cells.length;
     await lesson.content.scrollToItem(cells.length, 'end');
     lesson.content.activeCell.node.focus();"""
-MEASURE_TOP = """async output => {
+MEASURE = """async output => {
     await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)));
     const view = output.closest(".jp-WindowedPanel-outer").getBoundingClientRect();
-    return (output.getBoundingClientRect().top - view.top) / view.height;
+    const {top, bottom} = output.getBoundingClientRect();
+    return [top, bottom].map(y => (y - view.top) / view.height);
 }"""
 
 
-def test_tall_output_begins_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
+def test_output_is_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
     from playwright.sync_api import expect
 
-    lab, signal = laptop, tmp_path / "scrolled"
+    lab = laptop
     lab.open(GLOSSARY)  # it has no code of its own
-    assert lab.run("import kvcore.lab") == ""
+    assert lab.run(SHOW_PANEL) == ""
     view = lab.page.locator(".jp-WindowedPanel-outer:visible")
     expect(view).to_have_css("overflow-anchor", "none", timeout=1000 * PAGE_S)
-    lab.js(APPEND_CELLS, TALL_OUTPUT.format(signal=str(signal)))
-    lab.page.keyboard.press("Shift+Enter")
-    expect(view.locator(".jp-Cell.jp-mod-active")).to_be_in_viewport(timeout=1000 * PAGE_S)
-    signal.touch()
-    output = view.locator(".jp-OutputArea", has_text="last line")
-    assert 0 <= output.evaluate(MEASURE_TOP) < 1
+    lab.page.wait_for_function("() => window.kvcoreScrolling")
+
+    def run(show, lines, is_in_view):
+        signal = tmp_path / f"{show}-{lines}"
+        lab.js(APPEND_CELLS, TALL_OUTPUT.format(signal=str(signal), show=show, lines=lines))
+        lab.page.keyboard.press("Shift+Enter")
+        expect(view.locator(".jp-Cell.jp-mod-active")).to_be_in_viewport(timeout=1000 * PAGE_S)
+        output = view.locator(".jp-Cell", has_text=signal.name).locator(".jp-OutputArea")
+        signal.touch()
+        output.get_by_text("last line").wait_for()
+        eventually(lambda: is_in_view(*output.evaluate(MEASURE)), PAGE_S, signal.name)
+
+    run("print", 60, lambda top, _: 0 <= top < 1)
+    run("show", 22, lambda top, bottom: 0 <= top < bottom <= 1)
+    run("show", 60, lambda top, _: 0 <= top < 0.05)
