@@ -310,7 +310,7 @@ def _check_browser() -> Iterator[Finding]:
     yield Finding(
         "WARN", "real servers", "unavailable in a browser; use `make lab` for those cells"
     )
-    yield Finding("WARN", "stop button", "has no effect; a busy cell offers to stop after 30 s")
+    yield Finding("WARN", "stop button", "if it has no effect, Restart Kernel keeps your edits")
     yield Finding("WARN", "reload", "keeps your edits; rerun the cells from the top")
 
 

@@ -53,7 +53,7 @@ IMPORTS = {  # import names that differ from the package name
     "kvcore": ["kvcore", "kvcourse"],
 }
 _CORE = ("pyodide.mjs", "pyodide.asm.mjs", "pyodide.asm.wasm", "python_stdlib.zip")
-# Importing kvcore.lab installs the stop prompt and the output limits, which every notebook needs.
+# Importing kvcore.lab installs the stop button and the output limits, which every notebook needs.
 # IPython runs this file before JupyterLite has connected the shell, so the import waits for a cell.
 _STARTUP_FILE = "etc/ipython/startup/kvcore.ipy"
 _STARTUP = 'get_ipython().events.register("pre_run_cell", lambda _: __import__("kvcore.lab"))'

@@ -57,19 +57,18 @@ def run_tests_in_pyodide(*options: str) -> str:
 
 
 LESSON = """
-import json, math, os
+import json, os
 from pathlib import Path
 from IPython.core.interactiveshell import InteractiveShell
 
 os.environ |= {{"KVCOURSE_PROGRESS": "off", "KVCOURSE_WIDGETS": "0"}}
 shell = InteractiveShell.instance()
-from kvcore.lab.jupyterlite import long_cells, stored_outputs
+from kvcore.lab.jupyterlite import stored_outputs
 from scripts.website.packages import stored_outputs_of_lessons
 
 stored_outputs.STORED = Path("/tmp/stored_outputs.json")
 stored_outputs.STORED.write_text(json.dumps(stored_outputs_of_lessons()))
 stored_outputs.use_stored_outputs(shell)
-long_cells.ASK_SECONDS = math.inf  # never prompt
 for cell in json.loads(Path({notebook!r}).read_text())["cells"]:
     if cell["cell_type"] == "code" and cell["id"] not in {skipped!r}:
         text = "".join(cell["source"])

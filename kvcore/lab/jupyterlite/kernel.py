@@ -4,6 +4,7 @@
 - It drops None values from widget messages, so a healed partition would remain on screen.
 - It expects jedi for completion. The site omits jedi to start faster, so IPython must inspect live
   objects instead.
+- It ignores the stop button (`long_cells.py`).
 - It sends output faster than the page can render it (`output_limits.py`).
 """
 
@@ -13,6 +14,7 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import Any
 
+from kvcore.lab.jupyterlite.long_cells import LongCells
 from kvcore.lab.jupyterlite.output_limits import OutputLimiter
 
 
@@ -24,6 +26,7 @@ def patch_kernel(shell: Any) -> None:
     send_comm = shell.send_comm
     shell.send_comm = lambda kind, content, *rest: send_comm(kind, with_nulls(content), *rest)
     _CellEvents(shell)
+    LongCells(shell)
     OutputLimiter(shell, sys.stdout, sys.stderr, asyncio.get_event_loop())
 
 
