@@ -13,13 +13,11 @@ from kvcore.classroom.handout import read_licenses
 from kvcore.lesson_copies import LICENSES, copy_lessons
 from kvcore.lessons import FLEET
 from scripts.website import packages
-from scripts.website.links import TEMPLATES
+from scripts.website.links import DOCS, ROOT, TEMPLATES, locate_page
 
 _KERNEL = "@jupyterlite/pyodide-kernel-extension:kernel"
 _CREDIT = b"This site includes Pyodide (MPL-2.0): https://github.com/pyodide/pyodide\n\n"
 _OVERRIDES = {
-    # A reload must not lose an answer.
-    "@jupyterlab/docmanager-extension:plugin": {"autosaveInterval": 5},
     # Follow the system's light or dark theme.
     "@jupyterlab/apputils-extension:themes": {"adaptive-theme": True},
 }
@@ -68,7 +66,10 @@ def _add_scripts(folder: Path) -> None:
     loader = jinja2.FileSystemLoader(TEMPLATES)
     template = jinja2.Environment(loader=loader).get_template("loading.html")
     page = folder / "lab/index.html"
-    banner = template.render(files=[f"../{path}" for path in list_startup_files(folder)])
+    banner = template.render(
+        files=[f"../{path}" for path in list_startup_files(folder)],
+        guides={path.relative_to(ROOT).as_posix(): locate_page(path) for path in DOCS.glob("*.md")},
+    )
     page.write_text(page.read_text("utf-8").replace("</body>", f"{banner}</body>"), "utf-8")
 
 

@@ -34,8 +34,8 @@ def build(site: Site, prefetch: list[str], played: list[str] | None = None) -> N
     """
     players_folder = site.folder / "lessons/players"
     players_folder.mkdir(parents=True, exist_ok=True)
-    styles = stylesheet() + (TEMPLATES / "site.css").read_text("utf-8")
-    (site.folder / "site.css").write_text(styles, "utf-8")
+    styles = [(TEMPLATES / name).read_text("utf-8") for name in ("site.css", "diagrams.css")]
+    (site.folder / "site.css").write_text(stylesheet() + "".join(styles), "utf-8")
     _write_home_page(site, course.lessons(), prefetch)
     for name in (course.GLOSSARY, course.CONCLUSION):
         _write_text_page(site, course.COURSE / name)

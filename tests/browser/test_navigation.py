@@ -5,6 +5,7 @@ import re
 import pytest
 
 from kvcore.lessons import CONCLUSION, GLOSSARY, START_PAGE
+from tests.browser.menus import find_wrong_menu_items
 from tests.support.wait import PAGE_S
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
@@ -24,6 +25,7 @@ def test_links_lead_from_start_page_to_lessons_glossary_and_recipes(lab, screens
     animation = lab.page.get_by_alt_text("Animation of three servers")
     expect(animation).to_have_js_property("naturalWidth", 936, timeout=1000 * PAGE_S)
     lab.page.screenshot(path=screenshots / "start-page.png")
+    assert find_wrong_menu_items(lab) == []
     lab.run("from kvcore.lab import progress_file\nprogress_file.add_attempt('05a', passed=True)")
     lab.run_again("from kvcore.lab import progress\n")
     row = lab.page.get_by_role("row", name="Part I:")

@@ -12,8 +12,9 @@ import kvcore.lab
 import kvcore.testing
 from kvcore.lessons import find_lesson, lessons, locate, notebooks
 from tests.browser.keyboard import move_controls
+from tests.browser.menus import find_wrong_menu_items
 from tests.support.analysis_cells import SKIPPED_CELLS, find_analysis_cells
-from tests.support.chromium import EXTEND_WIDGET_TIMEOUT, FLAGS
+from tests.support.chromium import FLAGS, SLOW_WIDGET_ERROR
 from tests.support.jupyterlab import Lab
 from tests.support.require import ROOT, find, program, require
 from tests.support.static_host import static_host
@@ -38,8 +39,28 @@ async def connect():
 with sweeps._open_text_bar(1):
     print(run(connect()))
 """
-ASK_AFTER = "from kvcore.lab.jupyterlite import long_cells\nlong_cells.ASK_SECONDS = float('{}')"
+LOOP_IN_CALLBACK = """from ipywidgets import Button
+def loop(_):
+    while True: pass
+button = Button(description='Loop')
+button.on_click(loop)
+display(button)
+"""
 CHECK = "from kvcore.lab import check\ncheck('01a', get_text)"
+# JupyterLab would wait ten hours after this autosave.
+SLOW_AUTOSAVE = """const {contents} = app.serviceManager, {getTime} = Date.prototype;
+for (const text of ['# saved slowly', '# saved soon afterward']) {
+    contents.save = (...args) => {
+        delete contents.save;
+        Date.prototype.getTime = function () { return getTime.call(this) + 3600000; };
+        return contents.save(...args);
+    };
+    cells.at(-1).setSource(text);
+    while (lesson.context.model.dirty) await new Promise(requestAnimationFrame);
+    await new Promise(requestAnimationFrame);
+    Date.prototype.getTime = getTime;
+}
+return JSON.stringify((await contents.get(lesson.context.path, {content: true})).content);"""
 EDIT_DURING_SAVE = """const {context} = lesson, {contents} = app.serviceManager, states = [];
 while (context.model.dirty) await new Promise(requestAnimationFrame);
 await context.save();  // after this, no real autosave is running or queued
@@ -79,13 +100,12 @@ def page(browser):
     """Yield a page in a fresh browser context. Any JavaScript error fails the test."""
     thrown: list[str] = []
     context = browser.new_context(viewport={"width": 1280, "height": 1000})
-    context.add_init_script(EXTEND_WIDGET_TIMEOUT)
     page = context.new_page()
     page.set_default_timeout(PAGE_S * 1000)
     page.on("pageerror", lambda error: thrown.append(str(error)))
     yield page
     context.close()
-    assert thrown == []
+    assert set(thrown) <= {SLOW_WIDGET_ERROR}
 
 
 def open_lesson(page, address):
@@ -219,17 +239,14 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
 
     assert "NOT YET" in lab.run(WRONG + CHECK)
     assert "PASS" in lab.run(RIGHT + CHECK)
-    lab.run(ASK_AFTER.format(5))
     lab.start("while True:\n    print('again')")
     page.locator(".kv-progress").wait_for()
-    box = page.locator(".jp-Stdin-input")
-    box.fill("yes")
-    box.press("Enter")
+    page.get_by_role("button", name="Interrupt the kernel").click()
     with pytest.raises(Exception, match="KeyboardInterrupt"):
         lab.finish()
     page.locator(".kv-progress").wait_for(state="detached")
-    lab.run(ASK_AFTER.format("inf"))
 
+    assert "# saved soon afterward" in lab.js(SLOW_AUTOSAVE)
     assert lab.js(EDIT_DURING_SAVE) == {"dirty": [True, False], "overlapped": False}
     count = len(notebooks()) + 3  # and the start page, the glossary and the conclusion
     assert f"{count} notebooks" in lab.run("from kvcore.lab import pack_work\npack_work()")
@@ -249,6 +266,17 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     lab.run("from kvcore.lab import progress\nprogress('01')")
     page.get_by_role("row", name="01a ✓ passed").last.wait_for(state="attached")
 
+    lab.run(LOOP_IN_CALLBACK)
+    page.get_by_role("button", name="Loop", exact=True).click()
+    status = "() => jupyterapp.shell.currentWidget.sessionContext.kernelDisplayStatus"
+    page.wait_for_function(f"{status} === 'busy'")
+    page.get_by_role("button", name="Interrupt the kernel").click()
+    page.get_by_role("button", name="Restart Kernel", exact=True).click()
+    page.wait_for_function(f"{status} !== 'busy'")
+    assert lab.run("print('button' in dir())") == "False\n"
+    assert lab.js("return cells.at(-2).source;") == LOOP_IN_CALLBACK
+    assert find_wrong_menu_items(lab) == []
+
 
 @pytest.mark.parametrize(
     "notebook",
@@ -263,7 +291,6 @@ def test_a_notebook_runs_in_jupyterlite(site, page, notebook, record_property):
     record_property(SKIPPED_CELLS, len(skipped))
     for cell_id in skipped:
         lab.js("cells.find(cell => cell.id === given).setSource('');", cell_id)
-    lab.run(ASK_AFTER.format("inf"))
     lab.run_all()
     assert lab.errors() == []
     assert lab.run(EXPERIMENT) == "True\n"
@@ -282,7 +309,6 @@ def test_controls_work_in_jupyterlite(site, page, lesson):
     for cell_id in find_analysis_cells(find_lesson(lesson)):
         lab.js("cells.find(cell => cell.id === given).setSource('');", cell_id)
     lab.js("for (const c of cells) if (c.source.startsWith('check(')) c.setSource('');")
-    lab.run(ASK_AFTER.format("inf"))
     lab.run_all()
     lab.run("cluster = Cluster.sim()")
     page.get_by_role("slider", include_hidden=True).first.wait_for(state="attached")
@@ -310,12 +336,20 @@ def test_pages_fit_a_phone_and_the_header_hides_no_anchor(site, page):
             widths[path] = page.evaluate("document.documentElement.scrollWidth")
     assert {path: width for path, width in widths.items() if width > PHONE["width"]} == {}
 
+    page.goto(f"{base}/docs/configuration.html")
+    meaning = page.get_by_role("columnheader", name="meaning").first.bounding_box()
+    assert meaning["x"] + meaning["width"] <= PHONE["width"]
+    page.goto(f"{base}/lessons/00_start_here.html")
+    assert page.locator("div.kv > img").first.bounding_box()["width"] > PHONE["width"]
+
     page.goto(f"{base}/lessons/glossary.html#lost-update")
     header, term = (page.locator(each).bounding_box() for each in ("header", "#lost-update"))
     assert header["y"] + header["height"] <= term["y"] < PHONE["height"] / 2
 
 
-def test_a_lesson_fills_a_phone_and_does_not_restore_other_tabs(site, page):
+def test_a_lesson_fills_a_phone_and_its_links_reach_their_targets(site, page):
+    from playwright.sync_api import expect
+
     _, base = site
     page.set_viewport_size(PHONE)
     for lesson in ("00_start_here", "09_watch"):
@@ -326,6 +360,14 @@ def test_a_lesson_fills_a_phone_and_does_not_restore_other_tabs(site, page):
         assert opened == [f"{lesson}.ipynb"]
         page.wait_for_function("() => jupyterapp.shell.currentWidget.node.offsetWidth > 300")
     assert page.get_by_text("Notebook", exact=True).count() == 0  # it would be a dead link
+
+    lab.js("cells[0].setSource(given);", "[a term](glossary.ipynb#seed) in `docs/testing.md`")
+    for name, target in (("docs/testing.md", "docs/testing.html"), ("All lessons", "index.html")):
+        expect(page.get_by_role("link", name=name)).to_have_js_property(
+            "href", f"{base}/{target}", timeout=1000 * PAGE_S
+        )
+    page.locator("a[href*='glossary.ipynb']", has_text="a term").click()
+    expect(page.locator("[data-jupyter-id=seed]")).to_be_in_viewport(timeout=1000 * PAGE_S)
 
 
 def test_reports_python_loading_and_load_failure(site, page):

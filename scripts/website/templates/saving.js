@@ -21,3 +21,23 @@ prototype.revert = async function () {
   await revert.call(this);
   if (!this.isDisposed) this.kvSaved = snapshot(this);
 };
+
+// JupyterLab's autosave waits ten times as long as its last save took, which can be many minutes.
+const AUTOSAVE_MS = 5000;
+const autosaving = new Set();
+const autosave = () => {
+  const { commands, shell } = window.jupyterapp;
+  if (!commands.isToggled("docmanager:toggle-autosave")) return;
+  for (const { context } of shell.widgets()) {
+    if (!context?.model.dirty || !context.contentsModel?.writable || autosaving.has(context))
+      continue;
+    autosaving.add(context);
+    // JupyterLab reports a failed save in a dialog.
+    context
+      .save()
+      .catch(console.warn)
+      .finally(() => autosaving.delete(context));
+  }
+};
+setInterval(autosave, AUTOSAVE_MS);
+document.addEventListener("visibilitychange", autosave); // a phone may discard a hidden tab
