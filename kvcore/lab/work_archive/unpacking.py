@@ -2,6 +2,7 @@
 
 import glob
 import re
+import sys
 from collections import defaultdict
 from itertools import count
 from pathlib import Path, PurePosixPath
@@ -146,8 +147,9 @@ class _Restore:
                 backup = self._back_up(target, present, mode)
                 self._notes.append(f"{path} had other edits here. They are now in {backup.name}.")
         if not self._replaced:  # an autosave can open that dialog before the restore ends
+            button = "Revert" if sys.platform == "emscripten" else "Reload from Disk"
             print_message(
-                'If JupyterLab reports "File Changed", click Reload from Disk. '
+                f'If JupyterLab reports "File Changed", click {button}. '
                 "Don't press Enter, which overwrites the restored file."
             )
         write_atomically(target, content, mode=mode)
