@@ -55,6 +55,12 @@ def test_case_makes_only_the_failing_calls(key, old, new, call_count):
     assert spy.call_count == call_count
 
 
+def test_verdict_names_the_wrong_key():
+    answer = load_wrong_answers("16a")["publish_one_key_per_field"].value
+    verdict = grade("16a", (answer,), timeout_factor=TIMEOUT_FACTOR).verdict
+    assert verdict.observed.endswith("you wrote the key 'by'")
+
+
 @pytest.mark.parametrize("attempts", [20, 51])
 def test_counter_at_the_stated_limits_passes(attempts):
     increment = edit_solution("03a", "", "== 30", f"== {attempts}").value

@@ -38,10 +38,10 @@ def _is_drawable(own: object) -> bool:
 
 
 def _draw_match_indexes(group: RaftHarness) -> Picture:
-    match = group.consensus(group.names[0]).match
-    pointers = [
-        Pointers(name, index, next=0) for name, index in match.items() if type(index) is int
-    ]
+    leader = group.consensus(group.names[0])
+    match, nexts = leader.match, leader.next
+    drawable = [name for name in match if type(match[name]) is type(nexts.get(name)) is int]
+    pointers = [Pointers(name, match[name], nexts[name]) for name in drawable]
     return server_logs(read_harness(group), pointers=pointers, title=f"match is {match}")
 
 
