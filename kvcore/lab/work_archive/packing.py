@@ -28,7 +28,8 @@ from kvcore.lab.work_archive.layout import (
     is_store,
     summarize_paths,
 )
-from kvcore.lab.work_archive.versions import list_versions
+from kvcore.lab.work_archive.reading import read_work
+from kvcore.lab.work_archive.versions import get_transferred, list_versions
 from kvcore.lab.work_archive.zip_members import READ_ERRORS
 from kvcore.lesson_copies import (
     HANDOUT_MARKER,
@@ -65,7 +66,8 @@ def pack_work(archive: str = ARCHIVE) -> None:
     everything else that is left out, such as hidden files, keys and servers' stores.
 
     Raises:
-        FileExistsError: A file with that name exists, and is not an archive of your work.
+        FileExistsError: A file with that name exists, and is not an archive of your work, or holds
+            work that has not been restored here.
         OSError: The archive cannot be written. An earlier one is left intact.
 
     Example:
@@ -77,7 +79,14 @@ def pack_work(archive: str = ARCHIVE) -> None:
     if target.exists() and not (is_damaged or _is_work_archive(target)):
         raise FileExistsError(f"{archive} already exists, so rename it or pass another name.")
 
-    selection = _Selection(folder, target)
+    selection, progress = _Selection(folder, target), progress_file.load_progress()
+    versions = set(list_versions(selection.contents.items(), progress))
+    if not _read_versions(target) <= versions | get_transferred(progress):
+        raise FileExistsError(
+            f"{archive} holds work that has not been restored here, and packing would overwrite "
+            f"it. Run unpack_work({archive!r}) first, or rename or delete {archive}."
+        )
+
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as packed:
         for path, data in selection.contents.items():
@@ -86,9 +95,15 @@ def pack_work(archive: str = ARCHIVE) -> None:
         write_atomically(target, content.getvalue())
     except OSError as error:
         raise OSError(f"{archive} cannot be written: {error.strerror or error}.") from None
-    versions = list_versions(selection.contents.items(), progress_file.load_progress())
     progress_file.add_transferred(versions)
     _report(archive, selection, folder)
+
+
+def _read_versions(archive: Path) -> set[str]:
+    try:
+        return set(list_versions(read_work(archive).files, {}))
+    except ValueError:  # missing or damaged
+        return set()
 
 
 class _Selection:

@@ -1,9 +1,11 @@
 """Restore an archive into a course folder, without losing an edit from either side."""
 
 import glob
+import json
 import re
 import sys
 from collections import defaultdict
+from contextlib import suppress
 from itertools import count
 from pathlib import Path, PurePosixPath
 
@@ -25,7 +27,7 @@ from kvcore.lab.work_archive.versions import (
     get_transferred,
     list_versions,
 )
-from kvcore.lesson_copies import hash_variants, read_manifest
+from kvcore.lesson_copies import NOTEBOOK_ERRORS, hash_variants, read_manifest
 from kvcore.lessons import FLEET
 
 _BACKUP_MARK = re.compile(r"(\.old-\d+)+(?=(\.[^.]*)?$)")
@@ -58,6 +60,7 @@ def unpack_work(archive: str = ARCHIVE) -> None:
 
     work = read_work(folder / archive)
     restore = _Restore(folder, work)
+    is_complete = is_saved = False
     try:
         for path, content in work.files:
             if not (path == PurePosixPath(archive) or path.match("work*.zip")):  # zipped by hand
@@ -67,12 +70,15 @@ def unpack_work(archive: str = ARCHIVE) -> None:
             # A retry must not take a file that couldn't be written for an outdated one.
             versions = {*get_transferred(progress), *list_versions(work.files, progress)}
             progress["transferred"] = dict.fromkeys(versions - restore.failed, True)
-            progress_file.merge_progress(progress)
-    except KeyboardInterrupt:
-        print_message("The restore is incomplete. Run it again to finish it.")
-        raise
+            is_saved = progress_file.merge_progress(progress)
+        is_complete = True
     finally:
-        restore.report(archive, has_progress=bool(work.progress))
+        restore.report(archive, is_complete=is_complete)
+        if not is_complete:
+            print_message("The restore is incomplete. Run it again to finish it.")
+        elif work.progress:
+            unsaved = "Your progress could not be saved. Free disk space, and run this again."
+            print_message("Your progress is restored." if is_saved else unsaved)
     if calls:
         print_message(f"If you meant another archive, run {calls}.")
 
@@ -125,7 +131,7 @@ class _Restore:
             return
 
         present, mode = target.read_bytes(), target.stat().st_mode & 0o777
-        if hash_variants(present) & hash_variants(content):
+        if _are_equivalent(present, content):
             if not (LESSON_NAME.fullmatch(path.name) and _adds_outputs(content, present)):
                 return
         elif self._is_unedited(content):
@@ -150,7 +156,8 @@ class _Restore:
             button = "Revert" if sys.platform == "emscripten" else "Reload from Disk"
             print_message(
                 f'If JupyterLab reports "File Changed", click {button}. '
-                "Don't press Enter, which overwrites the restored file."
+                "Don't press Enter, which overwrites the restored file. To keep a tab's unsaved "
+                "edits, first click Cancel and choose File > Save Notebook As."
             )
         write_atomically(target, content, mode=mode)
         self._replaced.append(path)
@@ -177,14 +184,12 @@ class _Restore:
             write_atomically(backup, content, mode=mode)
         return backup
 
-    def report(self, archive: str, *, has_progress: bool) -> None:
+    def report(self, archive: str, *, is_complete: bool) -> None:
         """Print what was restored, what was not, and which tabs are out of date."""
         if restored := summarize_paths([*self._added, *self._replaced]):
             print_message(f"Restored from {archive}: {restored}.")
-        elif not (self._left_out or self._kept):
+        elif is_complete and not (self._left_out or self._kept):
             print_message(f"This folder already has all the edits in {archive}.")
-        if has_progress:
-            print_message("Your progress is restored.")
         if self._kept:
             print_message(
                 f"Not replaced, because {archive} seems to have an earlier version: "
@@ -200,7 +205,8 @@ class _Restore:
         if self._outdated:
             print_message(
                 f"The versions that seem outdated are kept in the hidden folder {OUTDATED}: "
-                f"{summarize_paths(self._outdated)}. If you need one, make the folder visible:\n"
+                f"{summarize_paths(self._outdated)}. To continue with one, make the folder "
+                "visible, and move the file back under its original name:\n"
                 + _format_unhide_code(self._folder)
             )
 
@@ -231,6 +237,18 @@ def _find_backup(file: Path, content: bytes) -> Path | None:
     file = _strip_backup_mark(file)
     backups = file.parent.glob(f"{glob.escape(file.stem)}.old-*{glob.escape(file.suffix)}")
     return next((it for it in backups if it.is_file() and it.read_bytes() == content), None)
+
+
+def _are_equivalent(first: bytes, second: bytes) -> bool:
+    """Return whether two files differ at most in a notebook's outputs, metadata and idle cells."""
+    has_same_sources = bool(hash_variants(first) & hash_variants(second))
+    return has_same_sources and _list_attachments(first) == _list_attachments(second)
+
+
+def _list_attachments(content: bytes) -> list[object]:
+    with suppress(*NOTEBOOK_ERRORS):
+        return [it["attachments"] for it in json.loads(content)["cells"] if it.get("attachments")]
+    return []
 
 
 def _adds_outputs(content: bytes, present: bytes) -> bool:

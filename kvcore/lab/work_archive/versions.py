@@ -7,6 +7,7 @@ tab may have saved over it, so the guess only chooses a winner, and never discar
 """
 
 import hashlib
+import unicodedata
 from collections.abc import Iterable, Iterator
 from pathlib import PurePosixPath
 
@@ -17,7 +18,8 @@ _FINGERPRINT_CHARACTERS = 16
 
 def fingerprint(name: object, content: bytes) -> str:
     """Identify one version of a file or prediction. A notebook's outputs don't count."""
-    text = f"{name}\0{hash_content(content)}".encode(errors="replace")
+    composed = unicodedata.normalize("NFC", str(name))  # as in an archive that has been read
+    text = f"{composed}\0{hash_content(content)}".encode(errors="replace")
     return hashlib.sha256(text).hexdigest()[:_FINGERPRINT_CHARACTERS]
 
 
