@@ -20,7 +20,11 @@ function initialize() {
   let [timer, cell] = [0, null];
   const observer = new ResizeObserver(() => {
     clearTimeout(timer);
-    timer = setTimeout(() => reveal(cell), SETTLE_MS);
+    timer = setTimeout(() => {
+      reveal(cell);
+      // Later, cells resize as they scroll into view, which must not pull the page back.
+      if (!cell.querySelector(".jp-InputPrompt")?.textContent.includes("*")) observer.disconnect();
+    }, SETTLE_MS);
   });
 
   function onInput(event) {
@@ -28,7 +32,8 @@ function initialize() {
     observer.disconnect();
     const isRun =
       event.type === "keydown"
-        ? event.key === "Enter" && (event.shiftKey || event.ctrlKey || event.metaKey)
+        ? event.key === "Enter" &&
+          (event.shiftKey || event.ctrlKey || event.metaKey || event.altKey)
         : event.type === "pointerdown" && event.target.closest(RUN_BUTTON);
     cell =
       isRun && event.target.closest(".jp-NotebookPanel")?.querySelector(".jp-mod-active.jp-Cell");
