@@ -97,7 +97,10 @@ V2, V3, V7 = (f"v{version} is being rolled out." for version in (2, 3, 7))
 WAITING = "{} is waiting for a quorum: the bucket has no leader.".format
 STOPPED = '{} has stopped: {}. Press "roll back" to end it.'.format
 INVALID = STOPPED("v2", "the key holds no valid release")
-NO_RELEASE = "The key holds no valid release, so each service keeps its last one."
+NO_RELEASE = (
+    "The key holds no valid release, so each service keeps its last one. "
+    "Its history is gone, so the next rollout starts from the built-in v1."
+)
 FIRST = "v1 is the stable version. Choose what to roll out."
 REFUSED = "No new rollout was started, because {} had not ended.".format
 

@@ -50,7 +50,9 @@ class RolloutControl:
             return f"The rollback {waiting}"
         if not self.version:
             if not self._is_valid:
-                return "The key holds no valid release, so each service keeps its last one."
+                status = "The key holds no valid release, so each service keeps its last one."
+                reset = " Its history is gone, so the next rollout starts from the built-in v1."
+                return status if self._releases else status + reset
             return describe_ending(*[BUILT_IN, BUILT_IN, *self._releases][-2:])
 
         if self.version != self._unpublished:
