@@ -91,9 +91,33 @@ def test_slip_gets_its_own_hint(key, old, new, hint, observed):
     assert observed in result.verdict.observed
 
 
+ODD_STATE = """from collections import OrderedDict
+class Recent(OrderedDict):
+    def __init__(self, size): self.size = size
+class Note:
+    def __eq__(self, other): return self.text == other.text
+recent, notes, latest = Recent(10), [Note()], None
+"""
+
+
+def test_right_answer_may_keep_objects_that_cannot_be_copied_or_compared():
+    line = "global latest; recent[n] = notes[0] = latest = Note(); return n - majority"
+    assert grade("04a", load("04a", {"return n - majority": line}, ODD_STATE)).status == "PASS"
+
+
+def test_printing_is_not_blamed_for_an_exception():
+    async def get_text(kv, key):
+        print((await kv.get(key)).value.decode())
+
+    result = grade("01a", (get_text,))
+    assert "raised KeyNotFoundError" in result.verdict.observed
+    assert result.hint_id != "01a.prints"
+
+
 def test_finished_part_is_checked_while_another_is_open():
     result = grade("02a", (load("02a", {})[0], ...))
     assert (result.status, result.verdict.observed) == ("NOT ATTEMPTED", "kv_get passes")
+    assert result.hint_text.startswith("Now write the other part")
     kv_get, kv_keys = load("02a", {"reversed(stream)": "stream"})
     assert grade("02a", (kv_get, ...)).hint_id == "02a.returns_oldest_value"
     assert grade("02a", (..., kv_keys)).status == "NOT ATTEMPTED"  # It calls the open part.

@@ -1,19 +1,21 @@
 """Find state that an answer keeps between calls, such as a global counter or a class attribute.
 
 A check calls an answer for many unrelated cases, so such state makes a case fail that would pass
-alone. Only numbers, text and the top level of built-in containers are followed.
+alone. Only numbers, text and the top level of built-in containers are followed. Copying or
+comparing anything else, even a subclass, would run the learner's code outside the sandbox.
 """
 
-from collections import deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from copy import copy
 from types import CodeType, FunctionType
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from kvcore.lab.checks.traceback_text import find_functions
 
-_CONTAINERS = (list, dict, set, deque, bytearray)
+_SCALARS = (bool, int, float, str, bytes, type(None))
+_CONTAINERS = (list, dict, set, deque, bytearray, Counter, OrderedDict, defaultdict)
 _Variable: TypeAlias = tuple[str, object, str]  # a label, its owner and the attribute's name
 
 
@@ -96,18 +98,25 @@ def list_names(code: CodeType) -> list[str]:
 
 
 def _is_data(name: str, value: object) -> bool:
-    kinds = (int, float, str, bytes, tuple, type(None), *_CONTAINERS)
-    return isinstance(value, kinds) and not name.startswith("__")
+    return type(value) in (tuple, *_SCALARS, *_CONTAINERS) and not name.startswith("__")
 
 
 def _copy(value: object) -> object:
     if type(value) is tuple:  # such as default arguments
         return tuple(map(_copy, value))
-    return copy(value) if isinstance(value, _CONTAINERS) else value
+    return copy(value) if type(value) in _CONTAINERS else value
 
 
-def _is_same(first: object, second: object) -> bool:
-    try:
-        return bool(first is second or first == second)
-    except (TypeError, ValueError):  # Arrays have no truth value.
-        return False
+def _is_same(first: Any, second: Any) -> bool:
+    if first is second or type(first) is not type(second):
+        return first is second
+    if type(first) is tuple:
+        return len(first) == len(second) and all(map(_is_same, first, second))
+    if type(first) in _CONTAINERS:
+        return _list_item_ids(first) == _list_item_ids(second)
+    return type(first) in _SCALARS and bool(first == second)
+
+
+def _list_item_ids(container: Any) -> list[int]:
+    values = container.values() if isinstance(container, dict) else ()
+    return [*sorted(map(id, container)), *map(id, values)]  # A copy of a set has another order.

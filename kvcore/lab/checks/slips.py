@@ -89,7 +89,7 @@ def diagnose_slip(
         return verdict
     if re.search("returned <(built-in|bound) method ", observed):
         return replace(verdict, hint="uncalled")
-    for function, solution in pairs:
+    for function, solution in pairs if "None" in observed else ():
         if "print" in function.__code__.co_names and _returns(solution) and not _returns(function):
             return replace(verdict, hint="prints")
     return verdict
