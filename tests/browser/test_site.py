@@ -217,6 +217,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     lab.run_all()
     assert lab.errors() == []
     assert "get returns: b'hello'" in lab.text()
+    page.get_by_role("link", name="All lessons").click(trial=True)  # nothing covers it
 
     lab.run("cluster = Cluster.sim(servers=3, seed=3)\nplayer(cluster)")
     shown = page.locator(".kv-player").nth(1)
