@@ -15,7 +15,7 @@ from kvcore.lessons import EXAMPLES, EXTRAS
 
 ARCHIVE = "work.zip"
 PROGRESS = "progress.json"
-OUTDATED = ".outdated"  # a folder for the edited versions that lost in a restore without a conflict
+OUTDATED = ".outdated"  # a folder for replaced archives, and for edits that lost without a conflict
 CODE_SUFFIXES = (".ipynb", ".py")
 COURSE_SUBFOLDERS = (EXTRAS, EXAMPLES)
 LESSON_NAME = re.compile(r"(\d\d|build_\d+|extra_\d+)_.*\.ipynb")

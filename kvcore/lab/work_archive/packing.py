@@ -15,6 +15,7 @@ from kvcore import limits
 from kvcore.atomic_files import write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
+from kvcore.lab.work_archive.backups import keep_outdated
 from kvcore.lab.work_archive.layout import (
     ARCHIVE,
     CODE_SUFFIXES,
@@ -28,8 +29,7 @@ from kvcore.lab.work_archive.layout import (
     is_store,
     summarize_paths,
 )
-from kvcore.lab.work_archive.reading import read_work
-from kvcore.lab.work_archive.versions import get_transferred, list_versions
+from kvcore.lab.work_archive.versions import fingerprint, get_transferred, list_versions
 from kvcore.lab.work_archive.zip_members import READ_ERRORS
 from kvcore.lesson_copies import (
     HANDOUT_MARKER,
@@ -63,11 +63,11 @@ def pack_work(archive: str = ARCHIVE) -> None:
 
     The archive is written beside the lessons. It holds at most 100 MB and 2,000 files, and the
     lessons have priority. Earlier archives, caches and Git's files are skipped. A message names
-    everything else that is left out, such as hidden files, keys and servers' stores.
+    everything else that is left out, such as hidden files, keys and servers' stores. An archive
+    with the same name is overwritten only if it was packed here; any other is kept in `.outdated`.
 
     Raises:
-        FileExistsError: A file with that name exists, and is not an archive of your work, or holds
-            work that has not been restored here.
+        FileExistsError: A file with that name exists, and is not an archive of your work.
         OSError: The archive cannot be written. An earlier one is left intact.
 
     Example:
@@ -80,30 +80,29 @@ def pack_work(archive: str = ARCHIVE) -> None:
         raise FileExistsError(f"{archive} already exists, so rename it or pass another name.")
 
     selection, progress = _Selection(folder, target), progress_file.load_progress()
-    versions = set(list_versions(selection.contents.items(), progress))
-    if not _read_versions(target) <= versions | get_transferred(progress):
-        raise FileExistsError(
-            f"{archive} holds work that has not been restored here, and packing would overwrite "
-            f"it. Run unpack_work({archive!r}) first, or rename or delete {archive}."
-        )
-
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as packed:
         for path, data in selection.contents.items():
             packed.writestr(str(path), data)
     try:
+        _keep_foreign_archive(target, folder, get_transferred(progress))
         write_atomically(target, content.getvalue())
     except OSError as error:
         raise OSError(f"{archive} cannot be written: {error.strerror or error}.") from None
-    progress_file.add_transferred(versions)
+    versions = list_versions(selection.contents.items(), progress)
+    progress_file.add_transferred([*versions, fingerprint(ARCHIVE, content.getvalue())])
     _report(archive, selection, folder)
 
 
-def _read_versions(archive: Path) -> set[str]:
-    try:
-        return set(list_versions(read_work(archive).files, {}))
-    except ValueError:  # missing or damaged
-        return set()
+def _keep_foreign_archive(archive: Path, folder: Path, transferred: set[str]) -> None:
+    """Back up an archive that was not packed here. Even once restored, it may be the only copy."""
+    if not archive.exists() or fingerprint(ARCHIVE, content := archive.read_bytes()) in transferred:
+        return
+    backup = keep_outdated(folder, PurePosixPath(archive.name), content)
+    print_message(
+        f"The previous {archive.name} is kept in a hidden folder. If you uploaded it and have not "
+        f"restored it, run unpack_work({backup.relative_to(folder).as_posix()!r}) and pack again."
+    )
 
 
 class _Selection:

@@ -1,17 +1,16 @@
 """Restore an archive into a course folder, without losing an edit from either side."""
 
-import glob
 import json
-import re
 import sys
 from collections import defaultdict
 from contextlib import suppress
 from itertools import count
 from pathlib import Path, PurePosixPath
 
-from kvcore.atomic_files import choose_backup_path, write_atomically
+from kvcore.atomic_files import write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
+from kvcore.lab.work_archive.backups import BACKUP_MARK, back_up, find_backup, keep_outdated
 from kvcore.lab.work_archive.layout import (
     ARCHIVE,
     LESSON_NAME,
@@ -29,8 +28,6 @@ from kvcore.lab.work_archive.versions import (
 )
 from kvcore.lesson_copies import NOTEBOOK_ERRORS, hash_variants, read_manifest
 from kvcore.lessons import FLEET
-
-_BACKUP_MARK = re.compile(r"(\.old-\d+)+(?=(\.[^.]*)?$)")
 
 
 def unpack_work(archive: str = ARCHIVE) -> None:
@@ -77,7 +74,10 @@ def unpack_work(archive: str = ARCHIVE) -> None:
         if not is_complete:
             print_message("The restore is incomplete. Run it again to finish it.")
         elif work.progress:
-            unsaved = "Your progress could not be saved. Free disk space, and run this again."
+            unsaved = (
+                f"Your progress could not be saved. Check that {progress_file.path()} is writable "
+                "and that the disk has free space, and run this again."
+            )
             print_message("Your progress is restored." if is_saved else unsaved)
     if calls:
         print_message(f"If you meant another archive, run {calls}.")
@@ -121,7 +121,7 @@ class _Restore:
         self.failed.add(fingerprint(path, content))
 
     def _merge(self, path: PurePosixPath, target: Path, content: bytes) -> None:
-        is_backup = bool(_BACKUP_MARK.search(path.name))
+        is_backup = bool(BACKUP_MARK.search(path.name))
         if not target.exists():
             # The browser edition omits the fleet, and a backup of an unedited lesson is clutter.
             if not ((is_backup or path.is_relative_to(FLEET)) and self._is_unedited(content)):
@@ -137,8 +137,9 @@ class _Restore:
         elif self._is_unedited(content):
             return
         elif is_backup:  # each side has numbered its own backups
-            if not _find_backup(target, content):
-                self._added.append(path.with_name(self._back_up(target, content, mode).name))
+            if not find_backup(target, content):
+                backup = back_up(target, content, mode, self._packed)
+                self._added.append(path.with_name(backup.name))
             return
         elif not self._is_unedited(present):
             is_packed_earlier = fingerprint(path, content) in self._seen_here
@@ -150,7 +151,7 @@ class _Restore:
             if is_present_earlier and not is_packed_earlier:
                 self._keep_outdated(path, present, mode)
             else:
-                backup = self._back_up(target, present, mode)
+                backup = back_up(target, present, mode, self._packed)
                 self._notes.append(f"{path} had other edits here. They are now in {backup.name}.")
         if not self._replaced:  # an autosave can open that dialog before the restore ends
             button = "Revert" if sys.platform == "emscripten" else "Reload from Disk"
@@ -167,22 +168,9 @@ class _Restore:
         return not self._copied_hashes.isdisjoint(hashes) or is_released(hashes)
 
     def _keep_outdated(self, path: PurePosixPath, content: bytes, mode: int) -> None:
-        if _find_backup(self._folder / path, content):
-            return
-        hidden = self._folder / OUTDATED
-        hidden.mkdir(mode=0o700, exist_ok=True)  # the file may be from a private folder
-        (hidden / path).parent.mkdir(parents=True, exist_ok=True)
-        self._outdated.append(path.with_name(self._back_up(hidden / path, content, mode).name))
-
-    def _back_up(self, file: Path, content: bytes, mode: int) -> Path:
-        """Return a file's backup with this content, after writing it if there is none.
-
-        The file itself is not renamed, because its open tab in JupyterLite would follow it.
-        """
-        if not (backup := _find_backup(file, content)):
-            backup = choose_backup_path(_strip_backup_mark(file), reserved=self._packed)
-            write_atomically(backup, content, mode=mode)
-        return backup
+        if not find_backup(self._folder / path, content):
+            backup = keep_outdated(self._folder, path, content, mode)
+            self._outdated.append(path.with_name(backup.name))
 
     def report(self, archive: str, *, is_complete: bool) -> None:
         """Print what was restored, what was not, and which tabs are out of date."""
@@ -227,16 +215,6 @@ def _advise_reload(paths: list[PurePosixPath]) -> str:
     if len(paths) > 1:
         advice += " If this notebook is among them, reload it last, because that clears this list."
     return advice
-
-
-def _strip_backup_mark(file: Path) -> Path:
-    return file.with_name(_BACKUP_MARK.sub("", file.name))
-
-
-def _find_backup(file: Path, content: bytes) -> Path | None:
-    file = _strip_backup_mark(file)
-    backups = file.parent.glob(f"{glob.escape(file.stem)}.old-*{glob.escape(file.suffix)}")
-    return next((it for it in backups if it.is_file() and it.read_bytes() == content), None)
 
 
 def _are_equivalent(first: bytes, second: bytes) -> bool:
