@@ -3,6 +3,7 @@
 import asyncio
 import json
 import runpy
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -161,3 +162,23 @@ def test_status_is_that_of_the_newest_rollout(script, statuses, stable, remarks,
         return [each for each in dashboard.statuses if each != FIRST], *result
 
     assert run_isolated(play, seed=1, servers=3) == (statuses, stable, remarks)
+
+
+@pytest.mark.parametrize("restart_seconds", [0, 2])
+def test_restart_does_not_hide_the_remark_of_an_overlapping_rollback(restart_seconds, monkeypatch):
+    monkeypatch.syspath_prepend(HOME)
+    monkeypatch.setattr("kvcore.cluster.local.watchdog.Watchdog", Mock())
+    monkeypatch.setattr("tempfile.mkdtemp", lambda prefix: prefix)
+    fleet = runpy.run_path(str(HOME / "fleet.py"))["DemoFleet"](Mock())
+    fleet.cluster.servers = [SimpleNamespace(name="n1", status="down")]
+    fleet.cluster.restart = lambda _name: asyncio.sleep(restart_seconds)
+    fleet.control = Mock(roll_back=lambda: asyncio.sleep(1, "Canceled v2."))
+
+    async def press(_cluster):
+        fleet.start_action("back")
+        fleet.start_action("restart")
+        await asyncio.sleep(SETTLED_SECONDS)
+
+    run_isolated(press, seed=1, servers=1)
+    remarks = ["Canceled v2.", "Restarted n1."]
+    assert fleet.remark == " ".join(remarks if restart_seconds else reversed(remarks))
