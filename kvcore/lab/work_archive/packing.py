@@ -29,7 +29,7 @@ from kvcore.lab.work_archive.layout import (
     is_store,
     summarize_paths,
 )
-from kvcore.lab.work_archive.versions import fingerprint, get_transferred, list_versions
+from kvcore.lab.work_archive.versions import fingerprint, list_versions
 from kvcore.lab.work_archive.zip_members import READ_ERRORS
 from kvcore.lesson_copies import (
     HANDOUT_MARKER,
@@ -64,7 +64,8 @@ def pack_work(archive: str = ARCHIVE) -> None:
     The archive is written beside the lessons. It holds at most 100 MB and 2,000 files, and the
     lessons have priority. Earlier archives, caches and Git's files are skipped. A message names
     everything else that is left out, such as hidden files, keys and servers' stores. An archive
-    with the same name is overwritten only if it was packed here; any other is kept in `.outdated`.
+    with the same name is overwritten only if it was the last one packed here; any other is kept in
+    `.outdated`.
 
     Raises:
         FileExistsError: A file with that name exists, and is not an archive of your work.
@@ -85,18 +86,18 @@ def pack_work(archive: str = ARCHIVE) -> None:
         for path, data in selection.contents.items():
             packed.writestr(str(path), data)
     try:
-        _keep_foreign_archive(target, folder, get_transferred(progress))
+        _keep_foreign_archive(target, folder, progress.get("packed"))
         write_atomically(target, content.getvalue())
     except OSError as error:
         raise OSError(f"{archive} cannot be written: {error.strerror or error}.") from None
     versions = list_versions(selection.contents.items(), progress)
-    progress_file.add_transferred([*versions, fingerprint(ARCHIVE, content.getvalue())])
+    progress_file.record_packing(fingerprint(ARCHIVE, content.getvalue()), versions)
     _report(archive, selection, folder)
 
 
-def _keep_foreign_archive(archive: Path, folder: Path, transferred: set[str]) -> None:
-    """Back up an archive that was not packed here. Even once restored, it may be the only copy."""
-    if not archive.exists() or fingerprint(ARCHIVE, content := archive.read_bytes()) in transferred:
+def _keep_foreign_archive(archive: Path, folder: Path, last_packed: object) -> None:
+    """Back up any archive but the one packed here last. Even if restored, it may be needed."""
+    if not archive.exists() or fingerprint(ARCHIVE, content := archive.read_bytes()) == last_packed:
         return
     backup = keep_outdated(folder, PurePosixPath(archive.name), content)
     print_message(
