@@ -96,7 +96,8 @@ def pack_work(archive: str = ARCHIVE) -> None:
 
 
 def _keep_foreign_archive(archive: Path, folder: Path, last_packed: object) -> None:
-    """Back up any archive but the one packed here last. Even if restored, it may be needed."""
+    """Back up an archive, unless it is the last one that was packed in this folder."""
+    # A restored archive is kept too, because a stale tab may have overwritten its files since.
     if not archive.exists() or fingerprint(ARCHIVE, content := archive.read_bytes()) == last_packed:
         return
     backup = keep_outdated(folder, PurePosixPath(archive.name), content)
