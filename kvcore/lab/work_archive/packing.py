@@ -101,9 +101,11 @@ def _keep_foreign_archive(archive: Path, folder: Path, last_packed: object) -> N
     if not archive.exists() or fingerprint(ARCHIVE, content := archive.read_bytes()) == last_packed:
         return
     backup = keep_outdated(folder, PurePosixPath(archive.name), content)
+    path = backup.relative_to(folder).as_posix()
     print_message(
-        f"The previous {archive.name} is kept in a hidden folder. If you uploaded it and have not "
-        f"restored it, run unpack_work({backup.relative_to(folder).as_posix()!r}) and pack again."
+        f"The previous {archive.name} is kept in a hidden folder.\n"
+        "If you uploaded it and have not restored it, run this, and pack again:\n"
+        f"from kvcore.lab import unpack_work; unpack_work({path!r})"
     )
 
 
