@@ -14,6 +14,7 @@ Python handles signals only in the main thread, so `run` cannot be interrupted i
 
 import asyncio
 import ctypes
+import math
 import signal
 import sys
 import threading
@@ -28,6 +29,7 @@ from typing import Any, TypeVar
 from kvcore.portable import interrupt_main_thread
 from kvcore.sim.errors import SimulationStalled
 from kvcore.sim.runtime.coroutine_stack import describe_wait, strip_library_frames, trace_wait
+from kvcore.sim.runtime.cpu_time import Moment
 from kvcore.sim.runtime.loop import VirtualLoop
 
 T = TypeVar("T")
@@ -217,6 +219,36 @@ def handle_sigint(handler: Callable[[int, FrameType | None], object]) -> Iterato
         signal.signal(signal.SIGINT, previous_handler)
 
 
+class _RepeatTimer:
+    """The delay before an interrupt is repeated, which lets the previous one take effect.
+
+    It counts CPU time, so a busy machine doesn't shorten it.
+    """
+
+    def __init__(self) -> None:
+        self.restart()
+
+    def restart(self) -> None:
+        """Start the delay again."""
+        self._start = Moment.now()
+
+    def is_due(self) -> bool:
+        """Return whether the delay has passed."""
+        return self._start.is_past(_BUSY_SECONDS, Moment.now())
+
+    @contextmanager
+    def pause(self) -> Iterator[None]:
+        """Repeat no interrupt in this block. A new SIGINT still raises."""
+        self._start = Moment(math.inf, math.inf)
+        try:
+            yield
+        finally:
+            self.restart()
+
+
+REPEAT_TIMER = _RepeatTimer()  # shared by nested loops
+
+
 @contextmanager
 def _handle_interrupts(
     loop: VirtualLoop, cancel: Callable[[BaseException], None]
@@ -228,13 +260,14 @@ def _handle_interrupts(
     def interrupt_while_blocked() -> None:
         """Interrupt each task that blocks the loop before the cancellation can reach it."""
         while not running.acquire(timeout=2 * _BUSY_SECONDS):
-            if loop.has_idle_action and loop.is_busy(_BUSY_SECONDS):
+            if loop.has_idle_action and loop.is_busy(_BUSY_SECONDS) and REPEAT_TIMER.is_due():
                 interrupt_main_thread()
 
     def cancel_or_raise(_signal: int, _frame: FrameType | None) -> None:
         __tracebackhide__ = True  # show only the user's line
         nonlocal is_interrupted
         was_interrupted, is_interrupted = is_interrupted, True
+        REPEAT_TIMER.restart()
         # A browser has no threads, and repeats the interrupt anyway.
         if not was_interrupted and sys.platform != "emscripten":
             start_new_thread(interrupt_while_blocked, ())  # Simulated tests forbid `Thread.start`.
