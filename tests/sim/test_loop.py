@@ -252,6 +252,15 @@ def test_loop_is_reusable_after_exit_or_interrupt(loop, error):
     assert runner.run(loop, asyncio.sleep(1, "done")) == "done"
 
 
+def test_repeat_timer_stays_paused_after_an_interrupt(monkeypatch):
+    monkeypatch.setattr(runner, "_BUSY_SECONDS", -1.0)  # so the delay has always passed
+    timer = runner.REPEAT_TIMER
+    with timer.pause():
+        timer.restart()  # as the SIGINT handler does
+        assert not timer.is_due()
+    assert timer.is_due()
+
+
 def test_draining_cancels_every_task_and_leaves_none():
     loop = VirtualLoop()
     seen = []

@@ -14,7 +14,6 @@ Python handles signals only in the main thread, so `run` cannot be interrupted i
 
 import asyncio
 import ctypes
-import math
 import signal
 import sys
 import threading
@@ -222,10 +221,11 @@ def handle_sigint(handler: Callable[[int, FrameType | None], object]) -> Iterato
 class _RepeatTimer:
     """The delay before an interrupt is repeated, which lets the previous one take effect.
 
-    It counts CPU time, so a busy machine doesn't shorten it.
+    It is a CPU time limit (`cpu_time.py`), so machine load hardly affects it.
     """
 
     def __init__(self) -> None:
+        self._is_paused = False
         self.restart()
 
     def restart(self) -> None:
@@ -234,16 +234,17 @@ class _RepeatTimer:
 
     def is_due(self) -> bool:
         """Return whether the delay has passed."""
-        return self._start.is_past(_BUSY_SECONDS, Moment.now())
+        return not self._is_paused and self._start.is_past(_BUSY_SECONDS, Moment.now())
 
     @contextmanager
     def pause(self) -> Iterator[None]:
-        """Repeat no interrupt in this block. A new SIGINT still raises."""
-        self._start = Moment(math.inf, math.inf)
+        """Don't repeat interrupts in this block."""
+        was_paused, self._is_paused = self._is_paused, True
         try:
             yield
         finally:
             self.restart()
+            self._is_paused = was_paused
 
 
 REPEAT_TIMER = _RepeatTimer()  # shared by nested loops
