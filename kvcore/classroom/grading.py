@@ -14,15 +14,15 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from kvcore import __version__
-from kvcore.classroom import runners
-from kvcore.classroom.downloads import Download, Handin
-from kvcore.classroom.feedback import render_feedback
 from kvcore.classroom.fingerprint import hash_checks
-from kvcore.classroom.gradebook import Gradebook, GradeFiles, name_files
-from kvcore.classroom.jobs import GradingJob, GradingReport
-from kvcore.classroom.results import GradingStage, LessonResult
-from kvcore.classroom.roster import Roster, read_roster
-from kvcore.classroom.students import CANVAS, GradingError, Student, normalize_name
+from kvcore.classroom.gradebook.book import Gradebook, GradeFiles, name_files
+from kvcore.classroom.gradebook.feedback import render_feedback
+from kvcore.classroom.gradebook.results import GradingStage, LessonResult
+from kvcore.classroom.identity.downloads import Download, Handin
+from kvcore.classroom.identity.rosters import Roster, read_roster
+from kvcore.classroom.identity.students import CANVAS, GradingError, Student, normalize_name
+from kvcore.classroom.running import runners
+from kvcore.classroom.running.jobs import GradingJob, GradingReport
 from kvcore.classroom.submissions import (
     Submission,
     SubmittedLesson,

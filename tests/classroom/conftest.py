@@ -1,6 +1,6 @@
 import pytest
 
-from kvcore.classroom import runners
+from kvcore.classroom.running import runners
 from tests.support import fake_grader
 
 

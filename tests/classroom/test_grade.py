@@ -10,7 +10,7 @@ from pathlib import Path
 import nbformat
 import pytest
 
-from kvcore.classroom.jobs import GradingJob
+from kvcore.classroom.running.jobs import GradingJob
 from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lessons import find_lesson, lessons, number
@@ -50,7 +50,7 @@ def _work_in_empty_folder(tmp_path, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize(("lesson", "data"), [("19", "load.csv"), ("x9", "../load.csv")])
 def test_notebook_finds_the_files_that_the_instructor_listed(tmp_path, lesson, data):
-    from kvcore.classroom.autograde import prepare_folder  # needs the `grading` extra
+    from kvcore.classroom.running.autograde import prepare_folder  # needs the `grading` extra
 
     course = tmp_path / "course"
     (course / "extras").mkdir(parents=True)
@@ -143,7 +143,7 @@ def test_endless_cell_is_interrupted_and_later_answers_count(monkeypatch):
         def run(self):
             self.finished.wait()
 
-    monkeypatch.setattr("kvcore.classroom.runners.Timer", NeverExpires)
+    monkeypatch.setattr("kvcore.classroom.running.runners.Timer", NeverExpires)
     endless = [ENDLESS_LOOP, "await asyncio.Event().wait()"]
     # The check outlasts the cell's limit of one second, and passes only in this cell.
     slow = "check('b1b', lambda: wait() or Mine()); del Mine"
@@ -219,7 +219,7 @@ def test_answer_counts_on_the_builds_that_the_student_tested(student, monkeypatc
 @pytest.mark.slow
 def test_kernel_that_cannot_be_prepared_gives_no_report():
     script = (
-        "import pathlib, pickle, sys; from kvcore.classroom import autograde as a\n"
+        "import pathlib, pickle, sys; from kvcore.classroom.running import autograde as a\n"
         "a._SCORING = 'x'; a.NotebookGrading(pickle.load(sys.stdin.buffer)).run(pathlib.Path.cwd())"
     )
     job = pickle.dumps(create_job())

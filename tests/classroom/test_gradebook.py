@@ -11,9 +11,9 @@ from random import Random
 
 import pytest
 
-from kvcore.classroom import runners
-from kvcore.classroom.results import GradingStage, LessonResult
-from kvcore.classroom.tables import format_status
+from kvcore.classroom.gradebook.results import GradingStage, LessonResult
+from kvcore.classroom.gradebook.tables import format_status
+from kvcore.classroom.running import runners
 from kvcore.cli.app import app
 from kvcore.lessons import find_lesson
 from tests.support import fake_grader

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvcore.classroom.platform_names import parse_canvas_name, parse_moodle_name
+from kvcore.classroom.identity.platform_names import parse_canvas_name, parse_moodle_name
 from tests.support import fake_grader
 from tests.support.fake_grader import (
     HALF,

@@ -9,9 +9,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from kvcore.classroom import fingerprint, runners
-from kvcore.classroom.confinement import read_landlock_version
-from kvcore.classroom.runners import RunnerError, open_runner
+from kvcore.classroom import fingerprint
+from kvcore.classroom.running import runners
+from kvcore.classroom.running.confinement import read_landlock_version
+from kvcore.classroom.running.runners import RunnerError, open_runner
 from kvcore.lessons import COURSE
 from kvcore.server.process import is_alive
 from tests.support.require import ROOT

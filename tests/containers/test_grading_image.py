@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from kvcore.classroom.runners import RunnerError, open_runner
+from kvcore.classroom.running.runners import RunnerError, open_runner
 from kvcore.cli.app import app
 from tests.support.require import ROOT
 from tests.support.submissions import create_job, read_solution, submit
@@ -56,7 +56,7 @@ def test_large_job_that_runs_out_of_memory_is_a_result():
 
 @pytest.mark.parametrize("image", [IMAGE, BASE, "kvcore-no-such-image"])
 def test_refuses_an_image_without_the_graders_checks(image, monkeypatch):
-    monkeypatch.setattr("kvcore.classroom.runners.hash_checks", lambda: "edited")
+    monkeypatch.setattr("kvcore.classroom.running.runners.hash_checks", lambda: "edited")
     runner = open_runner(image, trust_students=False)
     with pytest.raises(RunnerError, match=f"docker build .* -t {image} "), runner:
         pass

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import msgspec
 
-from kvcore.classroom import runners
-from kvcore.classroom.jobs import GradingReport
+from kvcore.classroom.running import runners
+from kvcore.classroom.running.jobs import GradingReport
 from kvcore.cli.app import app
 from kvcore.lessons import find_lesson
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import nbformat
 
-from kvcore.classroom.jobs import GradingJob
-from kvcore.classroom.runners import open_runner
+from kvcore.classroom.running.jobs import GradingJob
+from kvcore.classroom.running.runners import open_runner
 from kvcore.classroom.submissions import SubmittedCell, SubmittedLesson, parse_cells
 from kvcore.cli.app import app
 from kvcore.lab.checks.answers import right_answers

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Container
 
-from kvcore.classroom.students import ANONYMOUS_CANVAS, CANVAS, MOODLE, Student
+from kvcore.classroom.identity.students import ANONYMOUS_CANVAS, CANVAS, MOODLE, Student
 from kvcore.structs import FrozenStruct
 
 _ID = r"[1-9]\d{0,19}"

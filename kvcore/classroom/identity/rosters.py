@@ -3,8 +3,7 @@
 import re
 from pathlib import Path
 
-from kvcore.classroom.spreadsheets import is_reformatted_id, parse_number, read_csv
-from kvcore.classroom.students import (
+from kvcore.classroom.identity.students import (
     CANVAS,
     MOODLE,
     NAMES,
@@ -14,6 +13,7 @@ from kvcore.classroom.students import (
     fold_name,
     group_by,
 )
+from kvcore.classroom.sheets.spreadsheets import is_reformatted_id, parse_number, read_csv
 from kvcore.structs import FrozenStruct
 
 EXERCISE_COLUMN = re.compile(r"[\dbx]\d[a-z]")

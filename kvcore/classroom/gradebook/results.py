@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from kvcore.classroom.roster import Roster
-from kvcore.classroom.students import NAMES, GradingError, Student
+from kvcore.classroom.identity.rosters import Roster
+from kvcore.classroom.identity.students import NAMES, GradingError, Student
 from kvcore.structs import FrozenStruct
 
 OWNER_ONLY = 0o600

@@ -18,9 +18,9 @@ from typing import Any
 
 import msgspec
 
-from kvcore.classroom.confinement import list_readable_paths, read_landlock_version
 from kvcore.classroom.fingerprint import KVCORE, KVCOURSE, hash_checks
-from kvcore.classroom.jobs import MAX_TEXT_CHARACTERS, GradingJob, GradingReport
+from kvcore.classroom.running.confinement import list_readable_paths, read_landlock_version
+from kvcore.classroom.running.jobs import MAX_TEXT_CHARACTERS, GradingJob, GradingReport
 from kvcore.cluster.docker import engine
 from kvcore.cluster.local.watchdog import CleanupProcess, Watchdog
 from kvcore.cluster.programs import environment
@@ -29,7 +29,7 @@ from kvcore.portable import start_detached
 
 _MAX_OUTPUT_BYTES = 2_000_000
 _IMAGE_CHECK_SECONDS = 120
-_WORKER = ("-P", "-m", "kvcore.classroom.worker")
+_WORKER = ("-P", "-m", "kvcore.classroom.running.worker")
 _PRINT_HASH = "from kvcore.classroom.fingerprint import hash_checks; print(hash_checks())"
 _FILL_CACHES = """
 import compileall, sys, ipykernel.debugger, ipykernel.kernelapp, matplotlib.pyplot, pandas

@@ -7,8 +7,12 @@ from pathlib import Path, PurePosixPath
 from tempfile import TemporaryFile
 from typing import IO
 
-from kvcore.classroom.platform_names import PlatformName, parse_canvas_name, parse_moodle_name
-from kvcore.classroom.students import (
+from kvcore.classroom.identity.platform_names import (
+    PlatformName,
+    parse_canvas_name,
+    parse_moodle_name,
+)
+from kvcore.classroom.identity.students import (
     CANVAS,
     NAMES,
     GradingError,

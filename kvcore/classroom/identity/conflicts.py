@@ -5,9 +5,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from kvcore.classroom.downloads import Handin
-from kvcore.classroom.roster import Roster, assign_rows
-from kvcore.classroom.students import (
+from kvcore.classroom.identity.downloads import Handin
+from kvcore.classroom.identity.rosters import Roster, assign_rows
+from kvcore.classroom.identity.students import (
     ANONYMOUS_CANVAS,
     IMPORTED,
     MOODLE,

@@ -9,7 +9,7 @@ from itertools import islice
 from pathlib import Path
 from typing import TypeAlias
 
-from kvcore.classroom.students import GradingError, normalize_name
+from kvcore.classroom.identity.students import GradingError, normalize_name
 
 TableRow: TypeAlias = Sequence[str | float]
 

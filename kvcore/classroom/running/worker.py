@@ -1,4 +1,4 @@
-"""The process of one grading job: `python -m kvcore.classroom.worker JOB_FILE LANDLOCK_VERSION`.
+"""The process of one grading job: `python -m kvcore.classroom.running.worker JOB_FILE LANDLOCK_VERSION`.
 
 It works in the current folder, and is confined to that folder unless the version is 0.
 """
@@ -10,9 +10,9 @@ from pathlib import Path
 import msgspec
 
 import kvcore
-from kvcore.classroom.autograde import NotebookGrading
-from kvcore.classroom.confinement import confine
-from kvcore.classroom.jobs import GradingJob
+from kvcore.classroom.running.autograde import NotebookGrading
+from kvcore.classroom.running.confinement import confine
+from kvcore.classroom.running.jobs import GradingJob
 from kvcore.portable import adopt_orphans
 
 # Python finds a package by listing its parent folder. For an editable install that is the checkout,

@@ -30,9 +30,9 @@ from nbclient.exceptions import DeadKernelError
 from nbclient.util import run_sync
 from nbformat.v4 import new_code_cell, new_notebook
 
-from kvcore.classroom import scoring, student_ids
-from kvcore.classroom.copying import shows_solutions
-from kvcore.classroom.jobs import MAX_ERRORS, GradingJob, GradingReport
+from kvcore.classroom.running import build_ids, scoring
+from kvcore.classroom.running.copying import shows_solutions
+from kvcore.classroom.running.jobs import MAX_ERRORS, GradingJob, GradingReport
 from kvcore.classroom.submissions import SubmittedCell, list_lesson_exercises, parse_cells
 from kvcore.cluster.local.watchdog import kill_all, list_descendants
 from kvcore.lab.checks.exercise import get
@@ -108,7 +108,7 @@ class NotebookGrading:
         self._original = parse_cells(lesson.read_bytes())
         self._edited = {i: cell for i, cell in enumerate(self._cells) if cell not in self._original}
         self._code = "\n".join(cell.source for cell in self._edited.values() if cell.is_code)
-        self._student_ids = student_ids.list_student_ids(self._code, job.student)
+        self._student_ids = build_ids.list_student_ids(self._code, job.student)
         self._report = GradingReport(dict.fromkeys(list_lesson_exercises(lesson), 0.0))
         self._notes = {key: scoring.ScoreNotes(key) for key in self._report.scores}
         self._is_copied = self._shows_solutions()
@@ -204,8 +204,8 @@ class NotebookGrading:
 
         # An answer that states no ID may hold the results of runs on the builds for no ID.
         needs_ids = any(it.build_id is not None and it.score < 1 for it in self._notes.values())
-        if needs_ids and student_ids.may_depend_on_builds(self._code):
-            self._runner.run_cell(f"%env {student_ids.VARIABLE}=")
+        if needs_ids and build_ids.may_depend_on_builds(self._code):
+            self._runner.run_cell(f"%env {build_ids.VARIABLE}=")
             for index in (index for index, cell in self._edited.items() if cell.is_code):
                 self._run_student_cell(index)
             self._score_unscored()
@@ -314,7 +314,7 @@ def _build_environment(folder: Path, student: str) -> dict[str, str]:
         "KVCORE_BACKEND": "sim",
         # `save_class` and `load_saved` use this file's folder.
         "KVCOURSE_PROGRESS": f"{folder}/.progress.json",
-        student_ids.VARIABLE: student,
+        build_ids.VARIABLE: student,
         "KVCOURSE_WIDGETS": "0",
         "PATH": os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()]),
         "PYTHONHASHSEED": "0",

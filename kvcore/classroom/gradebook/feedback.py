@@ -8,8 +8,8 @@ import nbformat
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_output
 
 from kvcore.atomic_files import write_atomically
-from kvcore.classroom.jobs import GradingReport
-from kvcore.classroom.results import OWNER_ONLY
+from kvcore.classroom.gradebook.results import OWNER_ONLY
+from kvcore.classroom.running.jobs import GradingReport
 from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises, parse_cells
 from kvcore.lesson_copies import NOTEBOOK_ERRORS, hash_content
 

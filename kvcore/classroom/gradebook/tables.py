@@ -5,10 +5,9 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import TypeAlias
 
-from kvcore.classroom.results import GradingStage, LessonResult
-from kvcore.classroom.roster import Roster, assign_rows
-from kvcore.classroom.spreadsheets import TableRow, parse_number
-from kvcore.classroom.students import (
+from kvcore.classroom.gradebook.results import GradingStage, LessonResult
+from kvcore.classroom.identity.rosters import Roster, assign_rows
+from kvcore.classroom.identity.students import (
     IMPORTED,
     NAMES,
     NUMBER_COLUMN,
@@ -16,6 +15,7 @@ from kvcore.classroom.students import (
     Student,
     clean_id,
 )
+from kvcore.classroom.sheets.spreadsheets import TableRow, parse_number
 
 ClassResults: TypeAlias = dict[Student, dict[str, LessonResult]]  # and then by lesson number
 

@@ -4,10 +4,16 @@ import re
 from itertools import count
 from pathlib import Path
 
-from kvcore.classroom.results import GradingStage, LessonResult, LockedStore
-from kvcore.classroom.roster import EXERCISE_COLUMN, GENERATED_COLUMN
-from kvcore.classroom.spreadsheets import is_reformatted_id, parse_number, read_csv
-from kvcore.classroom.students import IMPORTED, NUMBER_COLUMN, GradingError, Student, group_by
+from kvcore.classroom.gradebook.results import GradingStage, LessonResult, LockedStore
+from kvcore.classroom.identity.rosters import EXERCISE_COLUMN, GENERATED_COLUMN
+from kvcore.classroom.identity.students import (
+    IMPORTED,
+    NUMBER_COLUMN,
+    GradingError,
+    Student,
+    group_by,
+)
+from kvcore.classroom.sheets.spreadsheets import is_reformatted_id, parse_number, read_csv
 
 _LESSON_PREFIX = re.compile(r"[\dbx]\d: ")
 _REQUIRED = {"student", "total", "possible", "status"}

@@ -11,22 +11,28 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from kvcore.atomic_files import choose_backup_path, write_atomically
-from kvcore.classroom.csv_import import import_grades
-from kvcore.classroom.downloads import Handin
-from kvcore.classroom.feedback import is_edited, write_feedback
-from kvcore.classroom.identity import check_identities, find_student, resolve_student
-from kvcore.classroom.results import OWNER_ONLY, GradingStage, LessonResult, LockedStore, lock_store
-from kvcore.classroom.roster import Roster, assign_rows
-from kvcore.classroom.spreadsheets import format_csv, format_workbook
-from kvcore.classroom.students import NAMES, GradingError, Student
-from kvcore.classroom.submissions import list_lesson_exercises
-from kvcore.classroom.tables import (
+from kvcore.classroom.gradebook.csv_import import import_grades
+from kvcore.classroom.gradebook.feedback import is_edited, write_feedback
+from kvcore.classroom.gradebook.results import (
+    OWNER_ONLY,
+    GradingStage,
+    LessonResult,
+    LockedStore,
+    lock_store,
+)
+from kvcore.classroom.gradebook.tables import (
     ClassResults,
     build_table,
     build_upload,
     format_status,
     list_exercises,
 )
+from kvcore.classroom.identity.conflicts import check_identities, find_student, resolve_student
+from kvcore.classroom.identity.downloads import Handin
+from kvcore.classroom.identity.rosters import Roster, assign_rows
+from kvcore.classroom.identity.students import NAMES, GradingError, Student
+from kvcore.classroom.sheets.spreadsheets import format_csv, format_workbook
+from kvcore.classroom.submissions import list_lesson_exercises
 from kvcore.lessons import number
 from kvcore.structs import FrozenStruct
 

@@ -1,0 +1,1 @@
+"""Store the results, and generate the tables, the feedback and the sheet to upload."""

@@ -1,0 +1,1 @@
+"""Decide whose work each entry of a download is, and whom each row of a roster means."""

@@ -1,0 +1,1 @@
+"""Run one submitted notebook, apart from the grader, and score its answers."""

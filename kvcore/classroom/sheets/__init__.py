@@ -1,0 +1,1 @@
+"""Read the files that instructors and platforms save, and write spreadsheets."""
