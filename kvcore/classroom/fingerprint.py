@@ -16,6 +16,11 @@ KVCOURSE = Path(kvcourse.__file__).resolve().parent
 _IGNORED = re.compile(r"^notebooks/|(^|/)(\.|__pycache__/)|(\.pyc|~)$")
 
 
+def describe_checks() -> str:
+    """Return the release and the hash of its checks."""
+    return f"{kvcore.__version__} {hash_checks()}"
+
+
 @cache
 def hash_checks() -> str:
     """Hash the files that decide a score. A checkout and its installed wheel hash alike."""

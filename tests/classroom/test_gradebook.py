@@ -137,7 +137,7 @@ def test_failure_of_docker_replaces_nothing(monkeypatch):
 def test_names_the_results_of_other_checks(monkeypatch, capsys):
     write({"ada.zip": WORK, "bob.zip": WORK})
     grade()
-    monkeypatch.setattr("kvcore.classroom.grading.hash_checks", lambda: "other")
+    monkeypatch.setattr("kvcore.classroom.fingerprint.hash_checks", lambda: "other")
     grade("class", "--student=ada")
     assert "may change their scores: bob." in capsys.readouterr().err
 

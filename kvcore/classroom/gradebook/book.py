@@ -1,313 +1,266 @@
-"""Keep the results of one `--output`, and write the files that show them.
+"""Change the results of one `--output`.
 
-Results are committed one student at a time. The tables are generated from them, so after a kill,
-the next run brings the tables up to date.
+Results are committed one student at a time, and the sheet to upload is removed before each commit.
+The tables are generated from the results, so after a kill, the next run brings them up to date.
 """
 
 import os
-import sys
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from kvcore.atomic_files import choose_backup_path, write_atomically
+from kvcore.classroom.gradebook.assignments import settle_lessons
 from kvcore.classroom.gradebook.csv_import import import_grades
-from kvcore.classroom.gradebook.feedback import is_edited, write_feedback
-from kvcore.classroom.gradebook.results import (
-    OWNER_ONLY,
-    GradingStage,
-    LessonResult,
-    LockedStore,
-    lock_store,
-)
-from kvcore.classroom.gradebook.tables import (
-    ClassResults,
-    build_table,
-    build_upload,
-    format_status,
-    list_exercises,
-)
-from kvcore.classroom.identity.conflicts import check_identities, find_student, resolve_student
-from kvcore.classroom.identity.downloads import Handin
-from kvcore.classroom.identity.rosters import Roster, assign_rows
-from kvcore.classroom.identity.students import NAMES, GradingError, Student
-from kvcore.classroom.sheets.spreadsheets import format_csv, format_workbook
-from kvcore.classroom.submissions import list_lesson_exercises
-from kvcore.lessons import number
-from kvcore.structs import FrozenStruct
-
-_EDITED = (
-    "The grader never overwrites a file that someone has edited. Rename or move these, and run it "
-    "again. To keep your own columns in the tables, put them in a --roster."
-)
-
-
-class GradeFiles(FrozenStruct):
-    """The files that are named after `--output`."""
-
-    csv: Path
-    workbook: Path
-    upload: Path
-    store: Path
-
-
-def name_files(output: Path) -> GradeFiles:
-    """Return the files for an output such as `grades.csv`."""
-    stem = output.stem if output.suffix == ".csv" else output.name
-    others = (output.with_name(stem + end) for end in (".xlsx", ".upload.csv", ".sqlite"))
-    return GradeFiles(output, *others)
-
-
-def _print_message(*lines: str) -> None:
-    # Standard output is only for the table.
-    print(*lines, sep="\n  ", file=sys.stderr, flush=True)
+from kvcore.classroom.gradebook.feedback import FeedbackCells, is_edited, write_feedback
+from kvcore.classroom.gradebook.outputs import EDITED, GradeFiles, list_edited, remove_table
+from kvcore.classroom.gradebook.results import NO_RESULT, GradingStage, LessonResult
+from kvcore.classroom.gradebook.set_scores import change_scores
+from kvcore.classroom.gradebook.store import OWNER_ONLY, LockedStore, lock_store
+from kvcore.classroom.gradebook.tables import format_status
+from kvcore.classroom.identity.conflicts import check_identities
+from kvcore.classroom.identity.downloads import Download, Handin
+from kvcore.classroom.identity.rosters import ClassList, Roster
+from kvcore.classroom.identity.stated import find_handin, resolve_student
+from kvcore.classroom.identity.students import NAMES, Student
+from kvcore.classroom.messages import GradingError, print_message
+from kvcore.classroom.options import GradingOptions
+from kvcore.classroom.submissions import list_graded_lessons
 
 
 class Gradebook:
     """One run's access to the results.
 
-    Args:
-        lessons: Those of this run.
-        stated_student: The argument of `--student`.
+    Attributes:
+        assignment: The lessons that the platform's sheet totals, or [] if there are none.
+        lessons: Those that this run grades.
+        skipped: The students whose number has another name in the roster, each with that name.
+        unreached: The students whose work this run has yet to record.
+        edited_feedback: The files that someone edited while the grader was running.
+        has_removed_upload: Whether there was an earlier sheet to upload.
     """
 
-    def __init__(
-        self,
-        files: GradeFiles,
-        lessons: list[Path],
-        roster: Roster | None,
-        feedback: Path | None,
-        stated_student: str | None,
-    ) -> None:
-        self._files = files
-        self._lessons = {number(lesson): lesson for lesson in lessons}
-        self._roster = roster
-        self._feedback = feedback
-        self._stated_student = stated_student
-        self._edited_feedback: list[str] = []
+    def __init__(self, files: GradeFiles, options: GradingOptions, roster: Roster | None) -> None:
+        self.files = files
+        self.options = options
+        self.roster = roster
+        self.assignment: list[str] = []
+        self.lessons: list[str] = []
+        self.skipped: dict[Student, str] = {}
+        self.unreached: list[Student] = []
+        self.edited_feedback: list[Path] = []
+        self.has_removed_upload = False
+        self._class_list = ClassList([], [])
 
-    def enroll(self, handins: list[Handin]) -> list[Handin]:
-        """Check everything that could stop the run, add its students, and return their work.
+    def list_handins(self, download: Download) -> list[Handin]:
+        """Check everything that could stop the run, change nothing, and return the work to grade.
 
         Raises:
-            GradingError: A student is unclear, or a file was edited. Nothing has changed.
+            GradingError: A student or the assignment is unclear, or a file was edited.
         """
-        if not self._files.store.exists():
-            with lock_store(None) as store:  # a trial, so that a stop leaves no file behind
-                self._enroll(store, handins)
-        with lock_store(self._files.store) as store:
-            handins, notes = self._enroll(store, handins)
-            if notes is not None:
-                backup = choose_backup_path(self._files.csv)
-                write_atomically(backup, self._files.csv.read_bytes(), mode=OWNER_ONLY)
-                _print_message(
-                    f"Imported {self._files.csv.name}, and kept it as {backup.name}.", *notes
+        wanted, handins = self.options.student, []
+        with lock_store(self.files.store, is_trial=True) as store:
+            self._open(store)
+            if wanted:
+                handins = [find_handin(download, wanted, store.read_class_list())]
+            return self._admit(store, handins or download.list_class())
+
+    def enroll(self, handins: list[Handin], results: list[dict[str, LessonResult]]) -> None:
+        """Store the roster and the students, and that their work is waiting for its `results`."""
+        with lock_store(self.files.store) as store:
+            notes = self._open(store)
+            self._admit(store, handins)  # again, because another grader may have run
+            for handin, own in zip(handins, results, strict=True):
+                self._receive(store, handin.student, own)
+            self._class_list = store.read_class_list()
+            self.unreached = [handin.student for handin in handins]
+            self._commit(store, notes)
+
+    def edit(self) -> None:
+        """Apply a run without submissions: its roster, and the scores to set, withdraw or forget.
+
+        Raises:
+            GradingError: A student or an exercise is unclear, or a file was edited.
+        """
+        options = self.options
+        with lock_store(self.files.store) as store:
+            notes = self._open(store)
+            self._admit(store, [])
+            if options.forget:
+                notes += self._forget(store, options.forget)
+            if not options.changes_scores:
+                self._commit(store, notes)
+                return
+            student, changed, changes = change_scores(store, options)
+            files = {
+                lesson: self._locate_feedback(student, lesson) or self._find_feedback(result)
+                for lesson, result in changed.items()
+            }
+            if edited := [str(file) for file in files.values() if file and is_edited(file)]:
+                raise GradingError(EDITED, edited)
+            for lesson, file in files.items():
+                store.save_result(student, lesson, self._link_feedback(changed[lesson], file))
+            self._commit(store, notes + changes)
+            for lesson, file in files.items():
+                if file:
+                    print_message(
+                        f"Updated {file}.", self._write_feedback(file, None, changed[lesson])
+                    )
+                else:
+                    print_message(f"To show this in lesson {lesson}'s feedback, add --feedback.")
+
+    def _open(self, store: LockedStore) -> list[str]:
+        """Bring in an earlier table, the roster and the assignment, and return notes on that."""
+        options, roster, notes = self.options, self.roster, []
+        if store.is_new and self.files.csv.exists():
+            notes += import_grades(self.files.csv, store)
+            store.mark_replaceable(self.files.csv.read_bytes())
+        if roster:
+            earlier = store.read_class_list()
+            if roster.source != NAMES and earlier.sheet:  # an export omits those who have left
+                self.roster = roster = replace(
+                    roster, sis_ids=earlier.sheet.sis_ids | roster.sis_ids
                 )
+            elif roster.source == NAMES and earlier.own_list:
+                lost = ", ".join(it for it in earlier.own_list.columns if it not in roster.columns)
+                notes += [f"This list replaces one with the columns {lost}."] if lost else []
+            store.save_roster(roster)
+        self.assignment = settle_lessons(store, roster, options)
+        default = (self.assignment or list_graded_lessons()) if options.submissions else []
+        self.lessons = options.lessons or [it for it in default if it in list_graded_lessons()]
+        return notes
+
+    def _admit(self, store: LockedStore, handins: list[Handin]) -> list[Handin]:
+        wanted = self.options.student
+        if wanted and handins:
+            handin, former = resolve_student(handins[0], wanted, store.read_class_list())
+            handins = [handin]
+            if former:
+                store.save_student(handin.student, former)
+        self.skipped |= check_identities(
+            handins, store.read_class_list(), self.roster, is_stated=bool(wanted)
+        )
+        handins = [handin for handin in handins if handin.student not in self.skipped]
+
+        files = self.files
+        feedback = (self._locate_feedback(it.student, n) for it in handins for n in self.lessons)
+        edited = list_edited(store, (files.csv, files.workbook, files.upload))
+        if edited := [*edited, *filter(is_edited, filter(None, feedback))]:
+            raise GradingError(EDITED, map(str, edited))
         return handins
 
-    def _enroll(
-        self, store: LockedStore, handins: list[Handin]
-    ) -> tuple[list[Handin], list[str] | None]:
-        """Also return the notes of an import, if there was one."""
-        notes, former = None, None
-        if store.is_new and self._files.csv.exists():
-            notes = import_grades(self._files.csv, store)
-            store.mark_replaceable(self._files.csv.read_bytes())
-        if self._roster:
-            store.save_roster(self._roster)
-        known, wanted = store.list_students(), self._stated_student
-        if wanted:
-            handin, former = resolve_student(handins[0], wanted, known, store.list_rosters())
-            handins, known = [handin], [student for student in known if student != former]
-        check_identities(handins, known, self._roster, is_stated=bool(wanted))
+    def _receive(self, store: LockedStore, student: Student, own: dict[str, LessonResult]) -> None:
+        store.save_student(student)
+        stored, is_stated = store.read_results(student), bool(self.options.student)
+        is_resubmission = is_stated or any(
+            new.stage is GradingStage.PENDING and stored[lesson].is_followed_by(new)
+            for lesson, new in own.items()
+            if lesson in stored
+        )
+        for lesson, new in own.items():
+            old = stored.get(lesson, NO_RESULT)
+            old = old.forget_unreadable(new) if is_resubmission else old
+            merged, _ = old.merge(new, is_stated=is_stated and lesson in self.lessons)
+            store.save_result(student, lesson, merged)
 
-        feedback = (self._locate_feedback(it.student, n) for it in handins for n in self._lessons)
-        edited = [*self._list_edited_tables(store), *filter(is_edited, filter(None, feedback))]
-        if edited:
-            raise GradingError(_EDITED, map(str, edited))
-
-        blank = {
-            n: dict.fromkeys(list_lesson_exercises(it), 0.0) for n, it in self._lessons.items()
-        }
-        for handin in handins:
-            store.save_student(handin.student, former)
-            for lesson in blank.keys() - store.read_results(handin.student).keys():
-                result = LessonResult(GradingStage.PENDING, blank[lesson], [f"{lesson}: pending"])
-                store.save_result(handin.student, lesson, result)
-        return handins, notes
-
-    def _locate_feedback(self, student: Student, lesson: str) -> Path | None:
-        return self._feedback and self._feedback / student.label / self._lessons[lesson].name
-
-    def _list_edited_tables(self, store: LockedStore) -> list[Path]:
-        tables = filter(Path.exists, (self._files.csv, self._files.workbook, self._files.upload))
-        return [file for file in tables if not store.is_replaceable(file.read_bytes())]
+    def _commit(self, store: LockedStore, notes: list[str]) -> None:
+        self.has_removed_upload |= remove_table(store, self.files.upload)
+        if store.is_new and (table := self.files.csv).exists():
+            backup = choose_backup_path(table)
+            write_atomically(backup, table.read_bytes(), mode=OWNER_ONLY)
+            notes = [f"Imported {table.name}, and kept it as {backup.name}.", *notes]
+        store.commit()
+        if notes:
+            print_message(notes[0], notes[1:])
 
     def record(
-        self, student: Student, results: dict[str, LessonResult], feedback: dict[str, bytes]
+        self, student: Student, results: dict[str, LessonResult], feedback: dict[str, FeedbackCells]
     ) -> None:
         """Store the results that may replace the earlier ones, and report what changed."""
-        notes, accepted = [], []
-        with lock_store(self._files.store) as store:
+        notes, files = [], {}
+        with lock_store(self.files.store) as store:
             if not (stored := store.read_results(student)):  # another run has forgotten them
                 store.save_student(student)
             for lesson, new in results.items():
-                old = stored.get(lesson, LessonResult(GradingStage.PENDING, {}, []))
-                if reason := self._explain_refusal(lesson, old, new):
+                old = stored.get(lesson, NO_RESULT)
+                merged, is_counted = old.merge(new, is_stated=bool(self.options.student))
+                if not is_counted:
+                    reason = _explain_refusal(lesson, new, merged)
                     notes.append(f"{lesson}: kept the earlier result, because {reason}")
-                    continue
-                notes += [
-                    f"{key}: {old.scores.get(key, 0):g} -> {score:g}"
-                    for key, score in new.scores.items()
-                    if old.stage > GradingStage.PENDING and old.scores.get(key, 0) != score
-                ]
-                file = self._locate_feedback(student, lesson)
-                if not file and (old.work, old.scores) != (new.work, new.scores):
-                    notes += _describe_outdated_feedback(old)
-                location = os.fsencode(file or old.feedback)
-                stored[lesson] = replace(old.pass_history_to(new), feedback=location)
-                store.save_result(student, lesson, stored[lesson])
-                accepted.append(lesson)
-            store.commit()
-            points = [score for lesson in results for score in stored[lesson].scores.values()]
-            status = format_status(stored, list(results))
-            _print_message(f"{student.label}: {sum(points):g} of {len(points)} ({status})", *notes)
-            for lesson in accepted:
-                if file := self._locate_feedback(student, lesson):
-                    self._write_feedback(file, feedback[lesson])
+                else:
+                    notes += _describe_changes(old, new)
+                    if file := self._locate_feedback(student, lesson):
+                        files[lesson], merged = file, self._link_feedback(merged, file)
+                    elif (old.work, old.scores) != (new.work, new.scores):
+                        notes += self._describe_outdated_feedback(old)
+                        merged = self._link_feedback(merged, None)
+                stored[lesson] = merged
+                store.save_result(student, lesson, merged)
+            self._commit(store, [])
+            self.unreached.remove(student)
+            for lesson, file in files.items():
+                notes += self._write_feedback(file, feedback[lesson], stored[lesson])
+        points = [score for lesson in results for score in stored[lesson].points.values()]
+        status = format_status(stored, list(results), self._class_list.list_remarks(student))
+        print_message(f"{student.label}: {sum(points):g} of {len(points)} ({status})", notes)
 
-    def _explain_refusal(self, lesson: str, old: LessonResult, new: LessonResult) -> str:
-        """Return why the old result stays, or "" if the new one replaces it."""
-        is_blank = f"{lesson}: no answers" in new.problems and any(old.scores.values())
-        if new.stage < old.stage or (is_blank and not self._stated_student):
-            return f"this run gave {format_status({lesson: new}, [lesson])!r}."
-        if old.supersedes(new.work, new.version) and not self._stated_student:
-            return "this work has been superseded. To go back to it, grade it with --student."
-        return ""
-
-    def _write_feedback(self, file: Path, content: bytes) -> None:
-        if is_edited(file):  # while the grader was running
-            self._edited_feedback.append(str(file))
-        elif backup := write_feedback(file, content):
-            _print_message(f"  The earlier release's feedback is now {backup}")
-
-    def forget(self, wanted: str) -> None:
-        """Remove a student's results in this run's lessons, or in all if it has none.
-
-        Raises:
-            GradingError: There are no such results, or `wanted` means several students.
-        """
-        with lock_store(self._files.store) as store:
-            student = find_student(wanted, store.list_students())
-            own = store.read_results(student) if student else {}
-            lessons = [key for key in self._lessons or own if key in own]
-            if not student or not lessons:
-                raise GradingError(f"There are no such results of {wanted}.")
-            store.remove_results(student, lessons)
-        notes = []
+    def _forget(self, store: LockedStore, wanted: str) -> list[str]:
+        """Remove a student's results in this run's lessons, or in all if it has none."""
+        student = store.read_class_list().find(wanted)
+        own = store.read_results(student) if student else {}
+        lessons = [key for key in self.lessons or own if key in own]
+        if not student or not lessons:
+            raise GradingError(f"There are no such results of {wanted}.")
+        store.remove_results(student, lessons)
+        notes = [f"Removed these results of {student.label}:"]
         for old in map(own.__getitem__, lessons):
-            notes += [f"{key}: {score:g} -> none" for key, score in old.scores.items()]
-            notes += _describe_outdated_feedback(old)
-        _print_message(f"Removed these results of {student.label}:", *notes)
+            notes += [f"{key}: {score:g} -> none" for key, score in old.points.items()]
+            notes += self._describe_outdated_feedback(old)
+        return notes
 
-    def print_table(self) -> None:
-        """Print the CSV table, instead of writing any file."""
-        with lock_store(self._files.store) as store:
-            results = _read_class(store)
-            table = build_table(
-                results, list_exercises(results, self._lessons), store.list_rosters()
-            )
-        sys.stdout.buffer.write(format_csv(table))  # in UTF-8, like the file
+    def _locate_feedback(self, student: Student, lesson: str) -> Path | None:
+        folder, notebook = self.options.feedback, list_graded_lessons().get(lesson)
+        return folder / student.label / notebook.name if folder and notebook else None
 
-    def write_tables(self, checks: str) -> None:
-        """Write the tables, and a sheet to upload if the roster is a platform's.
+    def _link_feedback(self, result: LessonResult, file: Path | None) -> LessonResult:
+        # With a relative path, a copy of the store's folder uses its own feedback.
+        if file and file.is_relative_to(folder := self.files.store.parent):
+            file = file.relative_to(folder)
+        return replace(result, feedback=os.fsencode(file or ""))
 
-        Args:
-            checks: Today's `LessonResult.checks`.
+    def _find_feedback(self, result: LessonResult) -> Path | None:
+        file = self.files.store.parent / os.fsdecode(result.feedback)
+        return file if file.is_file() else None
 
-        Raises:
-            GradingError: A file was edited during the run, or the sheet would be wrong.
-        """
-        files, roster = self._files, self._roster
-        with lock_store(files.store) as store:
-            results = _read_class(store)
-            exercises = list_exercises(results, self._lessons)
-            table = build_table(results, exercises, store.list_rosters())
-            edited = self._list_edited_tables(store)
-            contents = {files.csv: format_csv(table), files.workbook: format_workbook(table)}
-            for file in contents.keys() - edited:
-                _write_table(store, file, contents[file])
-            if edited or self._edited_feedback:
-                cases = [*map(str, edited), *self._edited_feedback]
-                raise GradingError(f"The results are saved. {_EDITED}", cases)
-            _print_message(
-                f"The grades are in {files.workbook.name}, and for programs in {files.csv.name}."
-            )
-            self._report_other_checks(results, checks)
-            _report_unlisted(list(results), store.list_rosters())
+    def _describe_outdated_feedback(self, old: LessonResult) -> list[str]:
+        file = self._find_feedback(old)
+        return [f"{file} is outdated. Delete it, or grade with --feedback."] if file else []
 
-            had_upload = files.upload.exists()
-            files.upload.unlink(missing_ok=True)  # its marks may be stale now
-            if roster and roster.source != NAMES:
-                chosen = [key for key in exercises if key[:2] in self._lessons] or exercises
-                self._write_upload(store, results, chosen, roster)
-            elif had_upload:
-                _print_message(
-                    f"Removed {files.upload.name}. For a new one, pass --roster and --lesson."
-                )
-
-    def _report_other_checks(self, results: ClassResults, checks: str) -> None:
-        outdated = [
-            student.label
-            for student, own in results.items()
-            if any(
-                it.stage is GradingStage.GRADED and it.checks != checks and lesson in self._lessons
-                for lesson, it in own.items()
-            )
-        ]
-        if outdated:
-            names = ", ".join(outdated)
-            _print_message(
-                f"Graded with other checks, so a regrade may change their scores: {names}."
-            )
-
-    def _write_upload(
-        self, store: LockedStore, results: ClassResults, exercises: list[str], roster: Roster
-    ) -> None:
-        lessons = ", ".join(dict.fromkeys(key[:2] for key in exercises))
-        if not self._lessons and "," in lessons:
-            raise GradingError(
-                f"For a sheet to upload, pass the assignment's lessons as --lesson: {lessons}."
-            )
-        sheet, notes = build_upload(results, exercises, roster)
-        _write_table(store, self._files.upload, format_csv(sheet))
-        _print_message(
-            f"Upload {self._files.upload.name} to {roster.source}. Students: {len(sheet) - 1}. "
-            f"Lessons: {lessons}. Points: {len(exercises)}, scaled to {roster.maximum:g}.",
-            *notes,
-        )
+    def _write_feedback(
+        self, file: Path, cells: FeedbackCells | None, result: LessonResult
+    ) -> list[str]:
+        if is_edited(file):
+            self.edited_feedback.append(file)
+        elif backup := write_feedback(file, cells, result):
+            return [f"The earlier release's feedback is now {backup}"]
+        return []
 
 
-def _describe_outdated_feedback(old: LessonResult) -> list[str]:
-    file = Path(os.fsdecode(old.feedback))
-    return [f"{file} is outdated. Delete it, or grade with --feedback."] if file.is_file() else []
+def _explain_refusal(lesson: str, new: LessonResult, kept: LessonResult) -> str:
+    if new.work in kept.superseded or (new.work and 0 < new.version < kept.version):
+        return "this work has been superseded. To go back to it, grade it with --student."
+    return f"this run gave {format_status({lesson: new}, [lesson])!r}."
 
 
-def _report_unlisted(students: list[Student], rosters: list[Roster]) -> None:
-    for roster in rosters:
-        listed = {row.student for row in assign_rows(roster, students)}
-        if unlisted := [student.label for student in students if student not in listed]:
-            name = "your list" if roster.source == NAMES else f"{roster.source}'s sheet"
-            _print_message(
-                f"Not in {name}: {', '.join(unlisted)}. To remove a row, pass --forget ID."
-            )
-
-
-def _read_class(store: LockedStore) -> ClassResults:
-    return {student: store.read_results(student) for student in store.list_students()}
-
-
-def _write_table(store: LockedStore, file: Path, content: bytes) -> None:
-    store.mark_replaceable(content)
-    store.commit()  # first, or after a kill the new file would look edited
-    write_atomically(file, content, mode=OWNER_ONLY)
+def _describe_changes(old: LessonResult, new: LessonResult) -> list[str]:
+    notes = []
+    for key, score in new.scores.items():
+        change = f"{key}: {old.scores.get(key, 0):g} -> {score:g}"
+        if old.scores.get(key, 0) == score:
+            continue
+        if key in old.set_scores:
+            advice = "Set it again, or pass --withdraw-score."
+            notes.append(f"{change}, but your set score of {old.points[key]:g} counts. {advice}")
+        elif old.stage > GradingStage.PENDING:
+            notes.append(change)
+    return notes

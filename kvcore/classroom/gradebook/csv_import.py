@@ -4,19 +4,27 @@ import re
 from itertools import count
 from pathlib import Path
 
-from kvcore.classroom.gradebook.results import GradingStage, LessonResult, LockedStore
-from kvcore.classroom.identity.rosters import EXERCISE_COLUMN, GENERATED_COLUMN
+from kvcore.classroom.gradebook.results import GradingStage, LessonResult
+from kvcore.classroom.gradebook.store import LockedStore
 from kvcore.classroom.identity.students import (
     IMPORTED,
     NUMBER_COLUMN,
-    GradingError,
     Student,
     group_by,
+    normalize_name,
 )
-from kvcore.classroom.sheets.spreadsheets import is_reformatted_id, parse_number, read_csv
+from kvcore.classroom.messages import GradingError
+from kvcore.classroom.sheets.roster_files import EXERCISE_COLUMN, GENERATED_COLUMN, TABLE_HEADINGS
+from kvcore.classroom.sheets.spreadsheets import (
+    drop_totals,
+    fold_headings,
+    is_reformatted_id,
+    parse_number,
+    quote_row,
+    read_spreadsheet,
+)
 
 _LESSON_PREFIX = re.compile(r"[\dbx]\d: ")
-_REQUIRED = {"student", "total", "possible", "status"}
 
 
 def import_grades(file: Path, store: LockedStore) -> list[str]:
@@ -25,23 +33,27 @@ def import_grades(file: Path, store: LockedStore) -> list[str]:
     Raises:
         GradingError: The file is not the grader's, or a spreadsheet has damaged it.
     """
-    rows = read_csv(file)
-    starts = [i for i, row in enumerate(rows) if set(map(str.casefold, row)) >= _REQUIRED]
-    if rows and not starts:
-        raise GradingError(
-            f"{file} exists, and lacks the headings student, total, possible and status. If it "
-            "holds earlier grades, restore them. Otherwise, choose another --output."
-        )
-    header, *body = rows[starts[0] :] if rows else [[]]
-    headings = [heading.casefold() for heading in header]
+    if not file.stat().st_size:
+        return []
+    table = read_spreadsheet(
+        file,
+        lambda header, _: set(fold_headings(header)) >= TABLE_HEADINGS,
+        f"{file} exists, and lacks the headings student, total, possible and status. If it "
+        "holds earlier grades, restore them. Otherwise, choose another --output.",
+    )
+    headings = fold_headings(table.header)
     exercises = list(dict.fromkeys(filter(EXERCISE_COLUMN.fullmatch, headings)))
+    body = drop_totals(table.rows, headings.index("student"))
+    rows = ([normalize_name(cell.strip()) for cell in row] for row in body)
     # In reverse, so that the grader's column wins against an added one with the same heading.
-    records = [dict(zip(headings[::-1], row[::-1], strict=True)) for row in body if row != header]
+    records = [dict(zip(headings[::-1], row[::-1], strict=True)) for row in rows]
     records = [row for row in records if any(row[key] for key in ("student", *exercises))]
     _check_damage(file, records, exercises)
 
-    added = [it for it in header if it and not GENERATED_COLUMN.fullmatch(it.casefold())]
-    notes = [f"Your columns stay only there: {', '.join(added)}. See --roster."] if added else []
+    notes = ["A regrade replaces these scores. To keep one that you chose, use --set-score."]
+    if added := [it for it in headings if it and not GENERATED_COLUMN.fullmatch(it)]:
+        notes.append(f"Your columns stay only there: {', '.join(added)}. See --roster.")
+    notes += [f"Skipped the totals: {quote_row(row)}" for row in table.rows[len(body) :]]
     taken: set[str] = set()
     for row in records:
         student = _choose_student(row, taken)

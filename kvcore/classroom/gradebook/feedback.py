@@ -3,17 +3,22 @@
 import json
 import re
 from pathlib import Path
+from typing import Any, TypeAlias
 
 import nbformat
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_output
 
 from kvcore.atomic_files import write_atomically
-from kvcore.classroom.gradebook.results import OWNER_ONLY
+from kvcore.classroom.gradebook.results import LessonResult
+from kvcore.classroom.gradebook.store import OWNER_ONLY
 from kvcore.classroom.running.jobs import GradingReport
-from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises, parse_cells
+from kvcore.classroom.submissions import SubmittedLesson, list_graded_lessons, parse_cells
 from kvcore.lesson_copies import NOTEBOOK_ERRORS, hash_content
 
+FeedbackCells: TypeAlias = list[Any]
+
 _MAX_CELLS = 200
+_SET_SCORES = "## Scores that your instructor set"
 _STAMP = "kvcore_cells_hash"  # in the metadata, so that a notebook shows whether it was edited
 # Other statuses, such as a suspicion, are for the instructor alone.
 _EXPLANATIONS = {
@@ -28,21 +33,17 @@ _EXPLANATIONS = {
 }
 
 
-def render_feedback(lesson: Path, submitted: SubmittedLesson, report: GradingReport) -> bytes:
-    """Return a notebook with the scores, the verdicts, and the edited cells with their errors."""
-    scores = {key: round(report.scores.get(key, 0), 3) for key in list_lesson_exercises(lesson)}
-    problems = " ".join(problem.partition("(")[0] for problem in report.problems)
-    summary = [
-        f"# Feedback on `{lesson.name}`",
-        f"**Points: {sum(scores.values()):g} of {len(scores)}**",
-        *(text for problem, text in _EXPLANATIONS.items() if problem in problems),
-    ]
-    cells = [new_markdown_cell("\n\n".join(summary))]
-    for key, score in scores.items():
-        verdict = report.verdicts.get(key) or "No answer was checked."
-        # The text can come from the student's code, so it must not be rendered as Markdown.
-        block = re.sub(r"^|\r\n?|\n", "\n    ", verdict)
-        cells.append(new_markdown_cell(f"## Exercise {key}: {score:g} of 1\n{block}"))
+def build_feedback(
+    key: str, submitted: SubmittedLesson, result: LessonResult, report: GradingReport
+) -> FeedbackCells:
+    """Return the summary, the verdicts, and the edited cells with their errors."""
+    lesson = list_graded_lessons()[key]
+    problems = " ".join(problem.partition("(")[0] for problem in result.problems)
+    explanations = [text for problem, text in _EXPLANATIONS.items() if problem in problems]
+    cells = [_build_summary(lesson.name, explanations)]
+    for exercise in result.scores:
+        verdict = _quote(report.verdicts.get(exercise) or "No answer was checked.")
+        cells.append(new_markdown_cell(f"## Exercise {exercise}: 0 of 1\n{verdict}"))
     original = set(parse_cells(lesson.read_bytes()))
     edited = [
         (cell.source, report.errors.get(index))
@@ -54,11 +55,37 @@ def render_feedback(lesson: Path, submitted: SubmittedLesson, report: GradingRep
     for source, error in edited[:_MAX_CELLS]:
         outputs = [new_output("stream", name="stderr", text=error)] if error else []
         cells.append(new_code_cell(source, outputs=outputs))
-    for index, cell in enumerate(cells):
-        cell.id = str(index)  # so that the same result gives the same file
-    stamp = hash_content(json.dumps({"cells": cells}).encode())
-    text: str = nbformat.writes(new_notebook(cells=cells, metadata={_STAMP: stamp}))
-    return text.encode()
+    return cells
+
+
+def _build_summary(name: str, explanations: list[str]) -> Any:
+    return new_markdown_cell(
+        "\n\n".join([f"# Feedback on `{name}`", "**Points: **", *explanations])
+    )
+
+
+def _quote(text: str) -> str:
+    """Return a block that is not rendered as Markdown. A verdict can come from a student's code."""
+    return re.sub(r"^|\r\n?|\n", "\n    ", text)
+
+
+def _fill_in_scores(cells: FeedbackCells, result: LessonResult) -> FeedbackCells:
+    """Return new or earlier feedback with the scores that count, and the instructor's reasons."""
+    summary, *cells = (cell for cell in cells if not cell.source.startswith(_SET_SCORES))
+    total = f"{sum(result.points.values()):g} of {len(result.points)}"
+    summary.source = re.sub(r"\*\*Points: .*", f"**Points: {total}**", summary.source)
+    for cell in cells:
+        heading = re.match(r"## Exercise (\w+): \S+", cell.source)
+        if heading and cell.cell_type == "markdown":
+            score = f"## Exercise {heading[1]}: {result.points.get(heading[1], 0):g}"
+            cell.source = score + cell.source[heading.end() :]
+    reasons = [
+        f"Exercise {key} counts as {it.score:g} of 1, instead of the check's "
+        f"{result.scores.get(key, 0):g}. The reason:\n{_quote(it.reason)}"
+        for key, it in sorted(result.set_scores.items())
+    ]
+    added = [new_markdown_cell("\n\n".join([_SET_SCORES, *reasons]))] if reasons else []
+    return [summary, *added, *cells]
 
 
 def is_edited(file: Path) -> bool:
@@ -69,12 +96,22 @@ def is_edited(file: Path) -> bool:
     return metadata != {} and (metadata or {}).get(_STAMP) != hash_content(file.read_bytes())
 
 
-def write_feedback(file: Path, content: bytes) -> Path | None:
-    """Write a feedback notebook for its owner only, and return the path of a backup, if any."""
-    for folder in (file.parent.parent, file.parent):
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+def write_feedback(file: Path, cells: FeedbackCells | None, result: LessonResult) -> Path | None:
+    """Write a feedback notebook for its owner only, and return the path of a backup, if any.
+
+    Without `cells`, only the scores in the file change.
+    """
     # Feedback from an earlier release has no stamp, so it may hold edits made outside Jupyter.
     is_unstamped = file.exists() and _read_metadata(file) == {}
+    if cells is None and file.exists() and not is_unstamped:
+        cells = nbformat.v4.reads(file.read_bytes()).cells
+    cells = _fill_in_scores(cells or [_build_summary(file.name, [])], result)
+    for index, cell in enumerate(cells):
+        cell.id = str(index)  # so that the same result gives the same file
+    stamp = hash_content(json.dumps({"cells": cells}).encode())
+    content = nbformat.writes(new_notebook(cells=cells, metadata={_STAMP: stamp})).encode()
+    for folder in (file.parent.parent, file.parent):
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     return write_atomically(file, content, back_up=is_unstamped, mode=OWNER_ONLY)
 
 

@@ -1,51 +1,57 @@
-"""The private store of results, an SQLite database that holds JSON values."""
+"""A student's result in one lesson, and which of the work that they hand in counts."""
 
-import hashlib
-import sqlite3
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+import re
+from collections.abc import Container
 from enum import IntEnum
-from pathlib import Path
+from typing import TypeAlias
 
-import msgspec
+from msgspec import field
 from msgspec.structs import replace
 
-from kvcore.classroom.identity.rosters import Roster
-from kvcore.classroom.identity.students import NAMES, GradingError, Student
+from kvcore.classroom.identity.students import Student
 from kvcore.structs import FrozenStruct
 
-OWNER_ONLY = 0o600
-_FORMAT = 1
-_LOCK_SECONDS = 600
-_TABLES = (
-    "students (key TEXT PRIMARY KEY, value BLOB)",
-    "results (student TEXT, lesson TEXT, value BLOB, PRIMARY KEY (student, lesson))",
-    "rosters (is_own INTEGER PRIMARY KEY, value BLOB)",
-    "written_files (hash TEXT PRIMARY KEY)",
-)
+# These are read from the status, because an imported table has nothing else.
+_UNGRADED = re.compile(r"\w+: (?:newer work )?(pending|failed|unreadable)")
+_FAILED = re.compile(r"(\w+: )?(kernel error.*|\w+ inconclusive)", re.DOTALL)
+_NO_WORK = re.compile(r"\w+: (missing|unedited|no answers)")
+_UNREADABLE = re.compile(r"unreadable \(.*|too large", re.DOTALL)
 
 
 class GradingStage(IntEnum):
     """How far the grading of a lesson got. A result never gives way to an earlier stage."""
 
     PENDING = 0
-    NO_WORK = 1  # missing or unedited
+    NO_WORK = 1  # missing, unedited or unreadable
     FAILED = 2
     GRADED = 3
+
+
+class SetScore(FrozenStruct):
+    """A score that the instructor has set. `computed` is the check's score at that time."""
+
+    score: float
+    reason: str
+    computed: float
 
 
 class LessonResult(FrozenStruct):
     """One student's scores in one lesson.
 
+    The fields from `superseded` on are the lesson's history, which outlasts a new result.
+
     Attributes:
+        scores: Those that the checks computed.
         problems: The parts of the status, such as "b1: timeout".
         checks: The release and the hash of the checks, or `IMPORTED`.
         seeds: The instructor's additional seeds.
         build_id: The student ID that selected lesson 13's builds.
-        work: The hash of the graded code.
+        work: The hash of the code, or of an unreadable submission. It is "" if there is neither.
         superseded: The hashes of the student's earlier work.
         version: The highest file ID from Canvas so far.
         feedback: The path of the latest feedback, as bytes because it need not be Unicode.
+        newer: The student's latest work, while that has no result.
+        uncounted: Why the work that was last handed in doesn't count, or "".
     """
 
     stage: GradingStage
@@ -58,115 +64,111 @@ class LessonResult(FrozenStruct):
     superseded: tuple[str, ...] = ()
     version: int = 0
     feedback: bytes = b""
+    newer: "LessonResult | None" = None
+    uncounted: str = ""
+    set_scores: dict[str, SetScore] = field(default_factory=dict)
 
-    def supersedes(self, work: str, version: int) -> bool:
-        """Return whether this result is for later work than that with this hash and file ID."""
-        if work == self.work or version > self.version:
-            return False
-        return work in self.superseded or 0 < version < self.version
+    @property
+    def points(self) -> dict[str, float]:
+        """The scores that count."""
+        return self.scores | {key: it.score for key, it in self.set_scores.items()}
 
-    def pass_history_to(self, new: "LessonResult") -> "LessonResult":
-        """Return `new` as it is stored when it replaces this result."""
-        if self.stage is not GradingStage.GRADED:
-            return new
-        earlier = tuple(sorted({*self.superseded, self.work} - {new.work, ""}))
-        return replace(new, superseded=earlier, version=max(self.version, new.version))
+    @property
+    def latest(self) -> "LessonResult":
+        """What became of the student's latest work."""
+        return self.newer or self
 
+    @property
+    def obstacle(self) -> str:
+        """Why this work has no result: "pending", "failed" or "unreadable". Otherwise, ""."""
+        if self.stage is GradingStage.FAILED or any(map(_FAILED.fullmatch, self.problems)):
+            return "failed"
+        if all(any(map(it.fullmatch, self.problems)) for it in (_NO_WORK, _UNREADABLE)):
+            return "unreadable"
+        return next((it[1] for it in map(_UNGRADED.fullmatch, self.problems) if it), "")
 
-class LockedStore:
-    """The store, while no other grader can use it. Changes take effect together, at `commit`."""
+    def list_problems(self, lesson: str) -> list[str]:
+        """Return the parts of the status, including those that the history adds."""
+        problems = list(self.problems)
+        if self.newer:
+            problems.append(f"{lesson}: newer work {self.newer.obstacle}")
+            problems += filter(_UNREADABLE.fullmatch, self.newer.problems)
+        if self.uncounted:
+            problems.append(f"{lesson}: other work not counted ({self.uncounted})")
+        return problems + [
+            f"{lesson}: {key} changed beneath its set score"
+            for key, it in self.set_scores.items()
+            if it.computed != self.scores.get(key, 0)
+        ]
 
-    def __init__(self, connection: sqlite3.Connection) -> None:
-        self._connection = connection
-        (version,) = connection.execute("PRAGMA user_version").fetchone()
-        self.is_new = version == 0
-        if version > _FORMAT:
-            raise GradingError("A later release of kvcore wrote these results. Update kvcore.")
-        if self.is_new:
-            for table in _TABLES:
-                connection.execute(f"CREATE TABLE {table}")
-            connection.execute(f"PRAGMA user_version = {_FORMAT}")
+    def is_followed_by(self, new: "LessonResult") -> bool:
+        """Return whether `new` is for later work than any so far."""
+        if new.version and new.version != self.version:
+            return new.version > self.version
+        return new.work not in (self.work, self.latest.work, *self.superseded)
 
-    def commit(self) -> None:
-        """Make the changes so far durable, and keep the lock."""
-        self._connection.execute("COMMIT")
-        self._connection.execute("BEGIN EXCLUSIVE")
-
-    def list_students(self) -> list[Student]:
-        """Return everyone who has handed something in."""
-        rows = self._connection.execute("SELECT value FROM students")
-        return [msgspec.json.decode(value, type=Student) for (value,) in rows]
-
-    def save_student(self, student: Student, former: Student | None = None) -> None:
-        """Add or rename a student. They take over the results of `former`."""
-        execute = self._connection.execute
-        if former:
-            execute("DELETE FROM students WHERE key = ?", (former.key,))
-            execute("UPDATE results SET student = ? WHERE student = ?", (student.key, former.key))
-        execute("REPLACE INTO students VALUES (?, ?)", (student.key, msgspec.json.encode(student)))
-
-    def read_results(self, student: Student) -> dict[str, LessonResult]:
-        """Return a student's results by lesson number, in the course's order."""
-        query = "SELECT lesson, value FROM results WHERE student = ? ORDER BY lesson"
-        rows = self._connection.execute(query, (student.key,))
-        return {lesson: msgspec.json.decode(value, type=LessonResult) for lesson, value in rows}
-
-    def save_result(self, student: Student, lesson: str, result: LessonResult) -> None:
-        """Add or replace a result."""
-        values = (student.key, lesson, msgspec.json.encode(result))
-        self._connection.execute("REPLACE INTO results VALUES (?, ?, ?)", values)
-
-    def remove_results(self, student: Student, lessons: list[str]) -> None:
-        """Remove some of a student's results. The student goes with the last one."""
-        execute = self._connection.execute
-        for lesson in lessons:
-            execute("DELETE FROM results WHERE student = ? AND lesson = ?", (student.key, lesson))
-        if not self.read_results(student):
-            execute("DELETE FROM students WHERE key = ?", (student.key,))
-
-    def list_rosters(self) -> list[Roster]:
-        """Return the latest sheet of a platform, and then the instructor's latest list."""
-        rows = self._connection.execute("SELECT value FROM rosters ORDER BY is_own")
-        return [msgspec.json.decode(value, type=Roster) for (value,) in rows]
-
-    def save_roster(self, roster: Roster) -> None:
-        """Replace the roster of this kind."""
-        values = (roster.source == NAMES, msgspec.json.encode(roster))
-        self._connection.execute("REPLACE INTO rosters VALUES (?, ?)", values)
-
-    def mark_replaceable(self, content: bytes) -> None:
-        """Record that a file with this content holds nobody's edits."""
-        self._connection.execute("REPLACE INTO written_files VALUES (?)", (_hash(content),))
-
-    def is_replaceable(self, content: bytes) -> bool:
-        """Return whether `mark_replaceable` was called with this content."""
-        query = "SELECT 1 FROM written_files WHERE hash = ?"
-        return self._connection.execute(query, (_hash(content),)).fetchone() is not None
-
-
-def _hash(content: bytes) -> str:
-    return hashlib.sha256(content).hexdigest()
-
-
-@contextmanager
-def lock_store(file: Path | None) -> Iterator[LockedStore]:
-    """Wait for the other graders. Commit at the end, or roll back after an exception.
-
-    Without a file, the store is empty and temporary.
-
-    Raises:
-        GradingError: The file is damaged, or the disk is full.
-    """
-    if file and not file.exists():
-        file.touch(OWNER_ONLY)
-    try:
-        connection = sqlite3.connect(
-            file or ":memory:", timeout=_LOCK_SECONDS, isolation_level=None
+    def forget_unreadable(self, new: "LessonResult") -> "LessonResult":
+        """Stop waiting for unreadable work, since `new` is from a submission that replaces it."""
+        if self.latest.obstacle != "unreadable" or self.latest.work == new.work:
+            return self
+        superseded = (*self.superseded, self.latest.work)
+        return replace(
+            self, superseded=superseded, newer=None, work=self.work if self.newer else ""
         )
-        with closing(connection):
-            connection.execute("BEGIN EXCLUSIVE")
-            connection.execute("PRAGMA locking_mode = EXCLUSIVE")  # until it is closed
-            yield LockedStore(connection)
-            connection.execute("COMMIT")
-    except (sqlite3.Error, msgspec.DecodeError) as error:
-        raise GradingError(f"Cannot use the results in {file}: {error}.") from error
+
+    def merge(self, new: "LessonResult", *, is_stated: bool) -> "tuple[LessonResult, bool]":
+        """Return what to store after `new`, and whether its scores count.
+
+        Args:
+            is_stated: Whether `--student` has made this the latest work, however old it is.
+        """
+        is_known_older = 0 < new.version < self.version
+        if not new.work:
+            if self.stage <= GradingStage.NO_WORK and not self.latest.work:
+                return _count(new, self), True
+            is_unedited = any(it.endswith(": unedited") for it in new.problems)
+            is_news = is_unedited and self.stage is GradingStage.GRADED and not is_known_older
+            return replace(self, uncounted="unedited" if is_news else self.uncounted), False
+
+        if not (is_stated or self.is_followed_by(new) or new.work == self.latest.work):
+            # While the latest work has no result, the table shows that of earlier work.
+            is_shown = new.work == self.work or self.stage < GradingStage.GRADED
+            if new.stage is GradingStage.GRADED and is_shown and self.latest.obstacle:
+                return replace(_count(new, self), newer=self.latest), True
+            return replace(
+                self, uncounted=self.uncounted if is_known_older else "superseded"
+            ), False
+
+        earlier = {*self.superseded, self.work, self.latest.work} - {new.work, ""}
+        merged = replace(
+            self,
+            superseded=tuple(sorted(earlier)),
+            version=max(self.version, new.version),
+            newer=None,
+            uncounted="",
+        )
+        is_blank = any(it.endswith(": no answers") for it in new.problems)
+        if new.stage >= self.stage and not (
+            is_blank and any(self.scores.values()) and not is_stated
+        ):
+            return _count(new, merged), True
+        if new.work == self.work:  # a regrade, so this work does have a result
+            return merged, False
+        if new.obstacle:
+            return replace(merged, newer=new), False
+        return replace(merged, uncounted="no answers"), False
+
+
+ClassResults: TypeAlias = dict[Student, dict[str, LessonResult]]  # and then by lesson number
+NO_RESULT = LessonResult(GradingStage.PENDING, {}, [])
+
+
+def list_exercises(results: ClassResults, lessons: Container[str]) -> list[str]:
+    """Return the exercises that these lessons had when they were graded."""
+    kept = (it for own in results.values() for lesson, it in own.items() if lesson in lessons)
+    return sorted({key for result in kept for key in result.points})
+
+
+def _count(new: LessonResult, history: LessonResult) -> LessonResult:
+    fields = ("stage", "scores", "problems", "checks", "seeds", "build_id", "work")
+    return replace(history, **{name: getattr(new, name) for name in fields})

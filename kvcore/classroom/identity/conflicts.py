@@ -1,93 +1,50 @@
-"""Make sure that each submission belongs to exactly one student, and each row to one person."""
+"""Stop a run unless each submission belongs to exactly one student, and each row to one person."""
 
-import re
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from kvcore.classroom.identity.downloads import Handin
-from kvcore.classroom.identity.rosters import Roster, assign_rows
+from kvcore.classroom.identity.rosters import ClassList, Roster
 from kvcore.classroom.identity.students import (
     ANONYMOUS_CANVAS,
+    CANVAS,
     IMPORTED,
     MOODLE,
     NAMES,
     NUMBER_COLUMN,
-    GradingError,
     Student,
     fold_id,
     group_by,
 )
+from kvcore.classroom.messages import GradingError
 
 _ONE_ASSIGNMENT = "Moodle's numbers hold for one assignment, so each needs its own {}."
-
-
-def find_student(wanted: str, students: list[Student]) -> Student | None:
-    """Return the student with this name or number. Raise `GradingError` if there are several."""
-    called = [it for it in dict.fromkeys(students) if it.is_called(wanted)]
-    called = [it for it in called if it.key == f"name:{wanted}"] or called
-    if len(called) > 1:
-        labels = (f"'{it.label}'" for it in called)
-        raise GradingError(f"Several students are called {wanted}. Pass one of these:", labels)
-    return called[0] if called else None
-
-
-def resolve_student(
-    handin: Handin, wanted: str, known: list[Student], rosters: list[Roster]
-) -> tuple[Handin, Student | None]:
-    """Apply `--student`, which may be a name or a number.
-
-    Returns:
-        The work with its student, and the stored student who is the same under another key.
-
-    Raises:
-        GradingError: `wanted` means several students, or none of those in a roster.
-    """
-    student = handin.student
-    if student.source == NAMES:
-        listed = [row.student for roster in rosters for row in assign_rows(roster, known)]
-        called = find_student(wanted, [*known, *listed])
-        if not called and (rosters or re.fullmatch(r"#\d+", wanted)):
-            raise GradingError(
-                f"No student is called {wanted}. Pass the ID or the number that the table shows, "
-                "or a --roster that lists the student."
-            )
-        # An imported row may have another form of the name.
-        is_settled = called and (called.number or called.source != IMPORTED or called in listed)
-        student = called if called and is_settled else Student(wanted)
-    if any(student.key == other.key for other in known):
-        return replace(handin, student=student), None
-    # Calling a platform's student by a name, rather than by number, claims that name's row.
-    same = [
-        it
-        for it in known
-        if not it.number and _fold_stored(it) in (fold_id(wanted), _drop_zeros(wanted, it))
-    ]
-    return replace(handin, student=student), same[0] if same else None
-
-
-def _fold_stored(student: Student) -> str:
-    return fold_id(student.name)
-
-
-def _drop_zeros(name: str, stored: Student) -> str:
-    """A spreadsheet may have dropped the leading zeros of an ID that was then imported."""
-    return fold_id(name.lstrip("0") if stored.source == IMPORTED and name.isdigit() else name)
+_IF_NOBODY_MATCHES = {
+    NAMES: (
+        f"Use the IDs in the table, or add its column {NUMBER_COLUMN}. Canvas's SIS IDs and logins "
+        "match once its gradebook has been passed as --roster."
+    ),
+    CANVAS: "Is it from this course? Grade groups without --roster.",
+    MOODLE: _ONE_ASSIGNMENT.format("worksheet") + " Grade groups without --roster.",
+}
 
 
 def check_identities(
-    handins: list[Handin], known: list[Student], roster: Roster | None, *, is_stated: bool
-) -> None:
-    """Compare the submissions with each other, with the stored students, and with the roster.
+    handins: list[Handin], class_list: ClassList, roster: Roster | None, *, is_stated: bool
+) -> dict[Student, str]:
+    """Compare the submissions with each other, the stored students and this run's roster.
 
     Args:
         is_stated: Whether `--student` has named the only submission's student.
 
+    Returns:
+        The students who must be skipped, because the roster gives their number another name.
+
     Raises:
         GradingError: It lists every submission whose student is unclear.
     """
-    sources = {it.source for it in (*known, *(handin.student for handin in handins))}
-    platforms = sorted((sources | {roster.source if roster else NAMES}) - {NAMES, IMPORTED})
+    known, new = class_list.students, [handin.student for handin in handins]
+    sources = {it.source for it in (*known, *new)} | {roster.source if roster else NAMES}
+    platforms = sorted(sources - {NAMES, IMPORTED})
     if len(platforms) > 1:
         raise GradingError(
             f"The submissions, the roster and the earlier results mix {' and '.join(platforms)}, "
@@ -95,14 +52,17 @@ def check_identities(
             + " Anonymous work has no roster."
             * (ANONYMOUS_CANVAS in platforms)
         )
-    cases = [*_compare_handins(handins), *_compare_with_roster(handins, known, roster)]
-    cases = cases or list(_find_lost_zeros(known, roster))
+    joined = ClassList({it.key: it for it in (*known, *new)}.values(), class_list.rosters)
+    cases = list(_compare_handins(handins))
+    if roster and not cases:
+        cases += _compare_with_roster(handins, known, roster, joined)
     if not is_stated:
         cases += _compare_with_stored(handins, known)
     if platforms == [MOODLE] and (roster or not is_stated):
         cases += _find_other_assignment(handins, known, roster)
     if cases:
         raise GradingError("Nothing was graded, because these students are unclear:", cases)
+    return joined.find_misnamed(new) if roster and roster.source != NAMES else {}
 
 
 def _compare_handins(handins: list[Handin]) -> Iterator[str]:
@@ -124,27 +84,32 @@ def _join_entries(handins: list[Handin]) -> str:
 
 
 def _compare_with_roster(
-    handins: list[Handin], known: list[Student], roster: Roster | None
+    handins: list[Handin], known: list[Student], roster: Roster, joined: ClassList
 ) -> Iterator[str]:
-    if roster is None:
-        return
-    students = [*known, *(handin.student for handin in handins)]
-    assigned = (row.student.key for row in assign_rows(roster, students))
-    rows = dict(zip(assigned, roster.rows, strict=True))
-    similar = {fold_id(row.student.name.lstrip("0")): row.student for row in roster.rows}
-    groups = " Grade groups without --roster." * (roster.source != NAMES)
+    rows = joined.own_rows if roster.source == NAMES else joined.sheet_rows
+    if joined.students and rows.keys().isdisjoint(joined.students):
+        advice = _IF_NOBODY_MATCHES[roster.source]
+        yield f"The roster matches none of the students who have work. {advice}"
+
     earlier = {student.key for student in known}
-    for handin in handins:
+    unmatched = {it.key for it in rows.keys() - joined.students}
+    for student in known:
+        shorter = Student(student.name.lstrip("0"))
+        if student not in rows and shorter.name != student.name and shorter.key in unmatched:
+            yield f"{student.name}: the roster has {shorter.name}. Restore its leading zeros."
+
+    similar = {fold_id(row.student.name.lstrip("0")): row.student for row in roster.rows}
+    is_same_assignment = roster.source == CANVAS or any(it.student in rows for it in handins)
+    for handin in (it for it in handins if it.student not in rows):
         student = handin.student
-        row, other = rows.get(student.key), similar.get(fold_id(student.name.lstrip("0")))
-        if row and (roster.source == NAMES or roster.agrees_on_name(row, student)):
-            continue
-        if row:
-            advice = f"If the name has changed, download both files again.{groups}"
-            yield f"{handin.entry}: the roster has {row.student.label}. {advice}"
+        other = similar.get(fold_id(student.name.lstrip("0")))
+        if student.number and roster.source != NAMES:
+            # Otherwise, the student has left the course, or is inactive.
+            if other and not is_same_assignment:
+                advice = _ONE_ASSIGNMENT.format("worksheet")
+                yield f"{handin.entry}: the roster has only {other.label}. {advice}"
         elif other and other.number:
-            is_moodle = roster.source == MOODLE
-            advice = _ONE_ASSIGNMENT.format("worksheet") if is_moodle else "Check the number."
+            advice = "Check the number, or grade it with --student."
             yield f"{handin.entry}: the roster has only {other.label}. {advice}"
         elif other and other.name == student.name:
             yield f"{handin.entry}: namesakes need a column {NUMBER_COLUMN} in the roster."
@@ -152,22 +117,13 @@ def _compare_with_roster(
             cause = "leading zeros, which spreadsheets drop" if other.name.isdigit() else "spelling"
             yield f"{handin.entry}: the roster has {other.name}, which differs in {cause}."
         elif student.key not in earlier:  # the others have dropped the course
-            yield f"{handin.entry}: not in the roster. Add the student, or move it out.{groups}"
-
-
-def _find_lost_zeros(known: list[Student], roster: Roster | None) -> Iterator[str]:
-    listed = {row.student.key for row in roster.rows} if roster else set()
-    unknown = listed - {student.key for student in known}
-    for student in known:
-        shorter = Student(student.name.lstrip("0"))
-        if student.key not in listed and student.name.startswith("0") and shorter.key in unknown:
-            yield f"{student.name}: the roster has {shorter.name}. Restore its leading zeros."
+            yield f"{handin.entry}: not in the roster. Add the student, or move it out."
 
 
 def _compare_with_stored(handins: list[Handin], known: list[Student]) -> Iterator[str]:
     keys = {student.key for student in known}
-    by_name = group_by(known, _fold_stored)
-    unnumbered = {_fold_stored(it): it for it in known if not it.number}
+    by_name = group_by(known, lambda student: fold_id(student.name))
+    unnumbered = {fold_id(it.name): it for it in known if not it.number}
     by_label = {student.label.casefold(): student for student in known}
     for handin in handins:
         new = handin.student
@@ -186,7 +142,7 @@ def _compare_with_stored(handins: list[Handin], known: list[Student]) -> Iterato
                 f"{handin.entry}: is this the earlier student {other.label}? If so, {same}. "
                 f"Otherwise, grade it {otherwise}."
             )
-        elif shorter and _drop_zeros(new.name, shorter) == shorter.name:
+        elif shorter and shorter.may_be_spelled(new.name):
             yield (
                 f"{handin.entry}: the earlier grades have {shorter.name}, so a spreadsheet dropped "
                 f"the leading zeros. To restore them, grade it once with --student {new.name}."

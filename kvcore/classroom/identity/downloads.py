@@ -15,12 +15,12 @@ from kvcore.classroom.identity.platform_names import (
 from kvcore.classroom.identity.students import (
     CANVAS,
     NAMES,
-    GradingError,
     Student,
     group_by,
     normalize_name,
 )
-from kvcore.classroom.submissions import is_system_file, list_files
+from kvcore.classroom.messages import GradingError
+from kvcore.classroom.submissions import has_work, is_system_file, list_files
 from kvcore.lab.work_archive.zip_members import READ_ERRORS, ListedFile, list_members
 from kvcore.lessons import EXAMPLES, EXTRAS, lessons
 from kvcore.structs import FrozenStruct
@@ -68,7 +68,7 @@ class Download(FrozenStruct):
             OSError: The download cannot be read.
         """
         files = self._list_top()
-        while (inner := self._list_inner(files)) and self._is_class(inner, files[0]):
+        while (inner := self.list_inner(files)) and self._is_class(inner, files[0]):
             files = inner
         if not files:
             raise GradingError(f"{self.path} is empty.")
@@ -86,31 +86,7 @@ class Download(FrozenStruct):
                 "gradebook as --roster. If they are student IDs, pass --from names.",
                 unsure,
             )
-        return self._split(files)
-
-    def find_handin(self, wanted: str) -> Handin:
-        """Return the work of one student: their part of a class, or else the whole download."""
-        files = list_files(self.path, self.excluded)
-        for part in map(normalize_name, self.path.parts):  # students choose the inner names
-            if (name := self._parse(part)) and name.student.is_called(wanted):
-                return Handin(name.student, part, files, name.version)
-        whole = Handin(Student(wanted), self.path.name, files)
-        is_own = whole.student.is_called(_get_id(files[0]))
-        level = [] if is_own else self._list_inner(files, is_root=True)
-        while level and not _has_lesson(level):
-            handins = [it for it in self._split(level) if it.student.number or _has_work(it.files)]
-            chosen = [it for it in handins if it.student.is_called(wanted)]
-            if len(chosen) == 1:
-                return chosen[0]
-            is_platform = sum(it.student.source != NAMES for it in handins) > 1
-            if chosen or is_platform or len(handins) > _MAX_OWN_COPIES:
-                raise GradingError(
-                    f"{self.path} holds several students' work. Pass one of these as --student, "
-                    f"or rename it to {wanted} if it is all one student's:",
-                    (f"'{it.student.label}' ({it.entry})" for it in chosen or handins),
-                )
-            level = self._list_inner(level)
-        return whole
+        return self.split(files)
 
     def _list_top(self) -> list[ListedFile]:
         if self.path.is_dir():  # unlike a student's links, the instructor's are followed
@@ -122,10 +98,10 @@ class Download(FrozenStruct):
         except zipfile.BadZipFile:
             raise GradingError(f"{self.path} is neither a folder nor a ZIP archive.") from None
 
-    def _list_inner(self, files: list[ListedFile], *, is_root: bool = False) -> list[ListedFile]:
+    def list_inner(self, files: list[ListedFile], *, is_root: bool = False) -> list[ListedFile]:
         """If there is only one entry, and no platform named it, return what it contains."""
         entries = group_by(files, _get_entry)
-        if len(entries) != 1 or (not is_root and self._parse(*entries)):
+        if len(entries) != 1 or (not is_root and self.parse(*entries)):
             return []
         if all(len(file.path.parts) > 1 for file in files):
             inner = [ListedFile(PurePosixPath(*it.path.parts[1:]), it.open) for it in files]
@@ -147,16 +123,16 @@ class Download(FrozenStruct):
 
     def _is_class(self, inner: list[ListedFile], outer: ListedFile) -> bool:
         """Return whether the only entry holds a class, rather than one student's work."""
-        entries, name = group_by(inner, _get_entry), _get_id(outer)
+        entries, name = group_by(inner, _get_entry), get_id(outer)
         if _has_lesson(inner):
             return False
-        if any(map(self._parse, entries)):
+        if any(map(self.parse, entries)):
             return True
-        copies = [files[0] for files in entries.values() if _has_work(files)]
+        copies = [files[0] for files in entries.values() if has_work(files)]
         is_named_like_class = name.casefold() == "submissions" or (
             name == normalize_name(self.path.stem) and len(copies) > 1
         )
-        folders = {_get_id(it) for it in copies if not _get_entry(it).endswith(".ipynb")}
+        folders = {get_id(it) for it in copies if not _get_entry(it).endswith(".ipynb")}
         if len(copies) > _MAX_OWN_COPIES and not folders & _OWN_FOLDERS:
             return True
         if folders <= {name, *_OWN_FOLDERS} and name.casefold() != "submissions":
@@ -169,21 +145,23 @@ class Download(FrozenStruct):
             entries,
         )
 
-    def _parse(self, entry: str) -> PlatformName | None:
+    def parse(self, entry: str) -> PlatformName | None:
+        """Return the parts of an entry's name, if a platform has chosen it."""
         if self.source == NAMES:
             return None
         moodle = None if self.source == CANVAS else parse_moodle_name(entry)
         return moodle or parse_canvas_name(entry, self.numbers)
 
-    def _split(self, files: list[ListedFile]) -> list[Handin]:
+    def split(self, files: list[ListedFile]) -> list[Handin]:
+        """Group files by the student whom their outermost name stands for."""
         handins = []
         by_student: dict[Student, list[tuple[str, PlatformName]]] = {}
         entries = group_by(files, _get_entry)
         for entry, own in entries.items():
-            if name := self._parse(entry):
+            if name := self.parse(entry):
                 by_student.setdefault(name.student, []).append((entry, name))
             else:
-                handins.append(Handin(Student(_get_id(own[0])), entry, own))
+                handins.append(Handin(Student(get_id(own[0])), entry, own))
         for student, names in by_student.items():
             renamed = [
                 ListedFile(PurePosixPath(original, *file.path.parts[1:]), file.open)
@@ -200,7 +178,7 @@ def _get_entry(file: ListedFile) -> str:
     return normalize_name(file.path.parts[0])
 
 
-def _get_id(file: ListedFile) -> str:
+def get_id(file: ListedFile) -> str:
     """Return the name of the file's outermost folder, or else its own without the extension."""
     entry = _get_entry(file)
     return entry if len(file.path.parts) > 1 else PurePosixPath(entry).stem.removesuffix(".tar")
@@ -211,7 +189,3 @@ def _has_lesson(files: list[ListedFile]) -> bool:
     stems = tuple(lesson.stem.lower() for lesson in lessons())
     names = (file.path.name.lower() for file in files if len(file.path.parts) == 1)
     return any(name.startswith(stems) and name.endswith(".ipynb") for name in names)
-
-
-def _has_work(files: list[ListedFile]) -> bool:
-    return any(file.path.suffix.lower() in (".ipynb", ".zip") for file in files)

@@ -14,6 +14,12 @@ _NUMBERED_GROUP_NAME = re.compile(rf"(?P<name>\S{{1,200}}?_(?P<suffix>\d{{1,20}}
 _ANONYMOUS_NAME = re.compile(rf"(?:LATE_)?(?P<name>anon_[A-Za-z0-9]{{5}}){_CANVAS_UPLOAD}")
 _MOODLE_NAME = re.compile(rf"(.{{1,200}}?)(?:_({_ID}))?_assignsubmission_[a-z]+_?(.*)")
 _RESUBMITTED_MODULE = re.compile(r"(\w+)-(?:\d+|[0-9a-f-]{36})\.py")
+# What Moodle's download calls every student in anonymous marking, in its common languages.
+ANONYMOUS_NAMES = (
+    *("Participant", "Participante", "Partecipante", "Partaidea", "Teilnehmer/in", "Deelnemer"),
+    *("Deltagare", "Dalyvis", "Katılımcı", "Участник", "Учасник", "Συμμετέχοντας"),
+    *("المشارك", "شریک", "参加者", "参与人", "참가자"),
+)
 
 
 class PlatformName(FrozenStruct):

@@ -1,4 +1,4 @@
-"""Who a student is, and the error that stops the grader when it cannot tell."""
+"""Who a student is, and when two spellings are one name."""
 
 import re
 import unicodedata
@@ -16,15 +16,9 @@ IMPORTED = "imported"
 
 NUMBER_COLUMN = "platform_number"
 _MAX_ID_CHARACTERS = 55  # in UTF-8, they must fit in a folder's name together with a number
+# Canvas drops these from an export with split names, but not from the names of files.
+_NAME_SUFFIX = re.compile(r"([js]n?r|junior|senior|i{2,3}|iv|vi?|esq|esquire)?")
 _T = TypeVar("_T")
-
-
-class GradingError(Exception):
-    """The instructor must act. The message says how, and is followed by one line per case."""
-
-    def __init__(self, message: str, cases: Iterable[str] = ()) -> None:
-        lines = (re.sub(r"[\x00-\x1f\x7f-\x9f]", "?", case) for case in cases)
-        super().__init__("\n  ".join([message, *lines]))
 
 
 class Student(FrozenStruct):
@@ -56,6 +50,11 @@ class Student(FrozenStruct):
         names = (self.name, self.label, self.number, self.number[1:])
         return text.casefold() in map(str.casefold, names)
 
+    def may_be_spelled(self, name: str) -> bool:
+        """Return whether this is the ID, whose leading zeros an imported table may have lost."""
+        shorter = name.lstrip("0") if self.source == IMPORTED and name.isdigit() else name
+        return fold_id(self.name) in (fold_id(name), fold_id(shorter))
+
 
 def normalize_name(name: str) -> str:
     """Compose accents, which macOS stores apart from their letters."""
@@ -76,6 +75,12 @@ def fold_id(name: str) -> str:
 def fold_name(name: str) -> str:
     """Return a name's letters and digits, which both platforms keep in their file names."""
     return re.sub(r"[\W_]", "", name.casefold())
+
+
+def is_same_name(first: str, second: str) -> bool:
+    """Return whether two names differ at most in case, punctuation and a suffix such as "Jr."."""
+    shorter, longer = sorted(map(fold_name, (first, second)), key=len)
+    return longer.startswith(shorter) and bool(_NAME_SUFFIX.fullmatch(longer[len(shorter) :]))
 
 
 def group_by(items: Iterable[_T], key: Callable[[_T], str]) -> dict[str, list[_T]]:

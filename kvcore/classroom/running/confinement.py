@@ -1,7 +1,7 @@
-"""Keep a grading job, and every process that it starts, away from the instructor's files.
+"""Keep a grading job, and every process that it starts, from damaging files by accident.
 
 This uses Linux's Landlock (https://docs.kernel.org/userspace-api/landlock.html). The network and
-files' modes and times stay open, as does whatever the kernel is too old to restrict.
+files' modes stay open, as does whatever the kernel is too old to restrict, so it stops no attack.
 """
 
 import ctypes
@@ -9,6 +9,7 @@ import os
 import shutil
 import struct
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from kvcore.classroom.fingerprint import KVCORE, KVCOURSE
@@ -56,13 +57,21 @@ def list_readable_paths() -> list[Path]:
     return [path.resolve() for path in paths if os.access(path, os.F_OK)]
 
 
-def confine(folder: Path, version: int) -> None:
+def list_library_folders(private: Sequence[Path]) -> list[Path]:
+    """Return the folders of `LD_LIBRARY_PATH` that jobs may read. Python may depend on them."""
+    listed = map(Path, os.environ.get("LD_LIBRARY_PATH", "").split(os.pathsep))
+    folders = [path.resolve() for path in listed if path.is_absolute() and os.access(path, os.F_OK)]
+    paths = [path.resolve() for path in (*private, Path(os.path.expanduser("~")))]  # noqa: PTH111 - never raises
+    return [it for it in folders if not any(path.is_relative_to(it) for path in paths)]
+
+
+def confine(folder: Path, version: int, libraries: list[Path]) -> None:
     """Let this thread and its future children change only `folder`, and read little else."""
     rights = sum(bits for since, bits in _RIGHTS_BY_VERSION.items() if since <= version)
     scopes = _ABSTRACT_SOCKETS_AND_SIGNALS if version >= _SCOPES_VERSION else 0
     attributes = struct.pack("=QQQ", rights, 0, scopes)
     ruleset = _call(_CREATE_RULESET, attributes, len(attributes), 0)
-    for path in list_readable_paths():
+    for path in [*list_readable_paths(), *libraries]:
         _allow(ruleset, path, _EXECUTE | _READ_FILE | (_READ_DIR if path.is_dir() else 0))
     for device in _DEVICES:
         _allow(ruleset, Path(device), _READ_FILE | _WRITE_FILE)
@@ -84,9 +93,9 @@ def _drop_privileges() -> None:
 
 def _allow(ruleset: int, path: Path, rights: int) -> None:
     if sys.platform == "linux":
+        # It stays open, because on WSL's Windows drives a rule ends with its last descriptor.
         descriptor = os.open(path, os.O_PATH)
         _call(_ADD_RULE, ruleset, _PATH_BENEATH, struct.pack("=Qi", rights, descriptor), 0)
-        os.close(descriptor)
 
 
 def _call(*arguments: int | bytes) -> int:

@@ -1,4 +1,4 @@
-"""Grade each notebook in a confined process or a container, and kill it at the time limit."""
+"""Grade each notebook in a process or a container, and kill it at the time limit."""
 
 import io
 import os
@@ -19,7 +19,12 @@ from typing import Any
 import msgspec
 
 from kvcore.classroom.fingerprint import KVCORE, KVCOURSE, hash_checks
-from kvcore.classroom.running.confinement import list_readable_paths, read_landlock_version
+from kvcore.classroom.messages import print_message
+from kvcore.classroom.running.confinement import (
+    list_library_folders,
+    list_readable_paths,
+    read_landlock_version,
+)
 from kvcore.classroom.running.jobs import MAX_TEXT_CHARACTERS, GradingJob, GradingReport
 from kvcore.cluster.docker import engine
 from kvcore.cluster.local.watchdog import CleanupProcess, Watchdog
@@ -28,8 +33,9 @@ from kvcore.lessons import COURSE
 from kvcore.portable import start_detached
 
 _MAX_OUTPUT_BYTES = 2_000_000
-_IMAGE_CHECK_SECONDS = 120
+_CHECK_SECONDS = 120
 _WORKER = ("-P", "-m", "kvcore.classroom.running.worker")
+_UNCONFINED = ("0",)  # the worker's arguments after its job
 _PRINT_HASH = "from kvcore.classroom.fingerprint import hash_checks; print(hash_checks())"
 _FILL_CACHES = """
 import compileall, sys, ipykernel.debugger, ipykernel.kernelapp, matplotlib.pyplot, pandas
@@ -56,8 +62,7 @@ def open_runner(
     """Yield a thread-safe function that runs a job, in a container of `image` if there is one.
 
     Args:
-        trust_students: Run without an image even as root or without Landlock. Jobs are still
-            confined where that is possible.
+        trust_students: Run without an image. Landlock then guards against accidents, if it can.
         private: The submissions and results, which no job may read. They need not exist yet.
 
     Raises:
@@ -73,17 +78,27 @@ def open_runner(
         with closing(client):
             yield partial(_run_in_container, client, _check_image(client, image))
         return
-    version = read_landlock_version()
-    is_root = sys.platform == "linux" and os.geteuid() == 0
-    if not trust_students and (is_root or not version):
-        reason = "would run as root" if is_root else "can't be confined without Linux's Landlock"
+    if not trust_students:
         raise RunnerError(
-            f"The students' code {reason}, so it could harm your files. Pass --image NAME to run "
-            "it in containers (see docs/grading.md), or --trust-students if you trust all of it."
+            "The students' code could reach your files and services. Pass --image NAME to run it "
+            "in containers (see docs/grading.md), or --trust-students if you trust all of it."
         )
-    if version:  # the temporary folder holds the classmates' jobs
-        _require_outside([*private, Path(tempfile.gettempdir())], list_readable_paths())
-    yield partial(_run_in_process, version, _fill_caches())
+    confinement: tuple[str, ...] = _UNCONFINED
+    if version := read_landlock_version():
+        private = [*private, Path(tempfile.gettempdir())]  # it holds the classmates' jobs
+        _require_outside(private, list_readable_paths())
+        confinement = _probe((str(version), *map(str, list_library_folders(private))))
+    yield partial(_run_in_process, confinement, _fill_caches())
+
+
+@cache
+def _probe(confinement: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the worker's arguments, unless Python can't start with them."""
+    report = _run_in_process(confinement, _fill_caches(), None)
+    if not report.has_failed:
+        return confinement
+    print_message("Python can't start under Landlock here, so it is not used.", report.problems)
+    return _UNCONFINED
 
 
 def _require_outside(private: Sequence[Path], readable: Sequence[Path]) -> None:
@@ -104,9 +119,9 @@ def _fill_caches() -> dict[str, bytes]:
 
 
 def _run_in_process(
-    landlock_version: int, font_lists: dict[str, bytes], job: GradingJob
+    confinement: tuple[str, ...], font_lists: dict[str, bytes], job: GradingJob | None
 ) -> GradingReport:
-    """Run a job in a folder of its own, then kill every process that it started."""
+    """Run a job or the probe in a folder of its own, then kill every process that it started."""
     with (
         tempfile.TemporaryDirectory(prefix="kvcore-", ignore_cleanup_errors=True) as name,
         tempfile.TemporaryFile() as output,
@@ -118,7 +133,7 @@ def _run_in_process(
             (folder / ".matplotlib" / file).write_bytes(content)
         watchdog = Watchdog(folder)
         process = start_detached(
-            [sys.executable, *_WORKER, ".job.json", str(landlock_version)],
+            [sys.executable, *_WORKER, ".job.json", *confinement],
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
@@ -131,7 +146,7 @@ def _run_in_process(
             process.kill()
             process.wait()
 
-        is_late = _wait_and_kill(process.wait, kill, job.time_limit)
+        is_late = _wait_and_kill(process.wait, kill, job.time_limit if job else _CHECK_SECONDS)
         output.seek(max(0, output.seek(0, os.SEEK_END) - _MAX_OUTPUT_BYTES))
         return _parse_output(output.read(_MAX_OUTPUT_BYTES), is_late=is_late)
 
@@ -168,7 +183,7 @@ def _check_image(client: Any, name: str) -> str:
     except ImageNotFound:
         raise RunnerError(f"There is no image {name}. Build it in a checkout: {command}") from None
     with _create_container(client, image, ["-P", "-c", _PRINT_HASH]) as container:
-        _run_container(container, _IMAGE_CHECK_SECONDS)
+        _run_container(container, _CHECK_SECONDS)
         if hash_checks().encode() not in container.logs().split():
             raise RunnerError(
                 f"The image {name} has other checks than this grader: it is from another release, "
@@ -183,7 +198,7 @@ def _run_in_container(client: Any, image: str, job: GradingJob) -> GradingReport
     entry.size = len(content)
     with tarfile.open(fileobj=archive, mode="w") as tar:
         tar.addfile(entry, io.BytesIO(content))
-    with _create_container(client, image, [*_WORKER, "/job/job.json", "0"]) as container:
+    with _create_container(client, image, [*_WORKER, "/job/job.json", *_UNCONFINED]) as container:
         container.put_archive("/job", archive.getvalue())
         is_late = _run_container(container, job.time_limit)
         report = _parse_output(container.logs()[-_MAX_OUTPUT_BYTES:], is_late=is_late)

@@ -1,9 +1,11 @@
-"""The process of one grading job: `python -m kvcore.classroom.running.worker JOB_FILE LANDLOCK_VERSION`.
+"""The process of one grading job. Its arguments are `JOB_FILE LANDLOCK_VERSION [LIBRARY_FOLDER…]`.
 
-It works in the current folder, and is confined to that folder unless the version is 0.
+It works in the current folder, and is confined to that folder unless the version is 0. If the
+job is `null`, it only reports whether a kernel could start.
 """
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 
@@ -12,7 +14,7 @@ import msgspec
 import kvcore
 from kvcore.classroom.running.autograde import NotebookGrading
 from kvcore.classroom.running.confinement import confine
-from kvcore.classroom.running.jobs import GradingJob
+from kvcore.classroom.running.jobs import GradingJob, GradingReport
 from kvcore.portable import adopt_orphans
 
 # Python finds a package by listing its parent folder. For an editable install that is the checkout,
@@ -25,6 +27,8 @@ spec.loader.exec_module(sys.modules["kvcore"])
 """
 # By default, `!command` needs a new terminal.
 _AVOID_TERMINALS = "get_ipython().system = get_ipython().system_raw"
+# Between them, these load the shared libraries that a kernel and the lessons need.
+_PROBE = "import ctypes, sqlite3, ssl, ipykernel.kernelapp, matplotlib.ft2font, pandas, kvcore.lab"
 
 
 def _prepare_for_confinement(folder: Path) -> None:
@@ -35,14 +39,17 @@ def _prepare_for_confinement(folder: Path) -> None:
     os.environ["PYTHONSTARTUP"] = str(folder / "startup.py")
 
 
-def _run_job(job_file: Path, landlock_version: int) -> None:
-    job, folder = msgspec.json.decode(job_file.read_bytes(), type=GradingJob), Path.cwd()
+def _run_job(job_file: Path, landlock_version: int, libraries: list[Path]) -> None:
+    job, folder = msgspec.json.decode(job_file.read_bytes(), type=GradingJob | None), Path.cwd()
     adopt_orphans()
     if landlock_version:
         _prepare_for_confinement(folder / ".python")
-        confine(folder, landlock_version)
-    NotebookGrading(job).run(folder)
+        confine(folder, landlock_version, libraries)
+    if job:
+        NotebookGrading(job).run(folder)
+    elif not subprocess.run([sys.executable, "-P", "-c", _PROBE], check=False).returncode:  # noqa: S603
+        print(msgspec.json.encode(GradingReport(is_final=True)).decode())
 
 
 if __name__ == "__main__":
-    _run_job(Path(sys.argv[1]), int(sys.argv[2]))
+    _run_job(Path(sys.argv[1]), int(sys.argv[2]), list(map(Path, sys.argv[3:])))

@@ -1,0 +1,40 @@
+"""Decide which lessons a platform's assignment totals. The store remembers them between runs."""
+
+from kvcore.classroom.gradebook.store import LockedStore
+from kvcore.classroom.identity.rosters import Roster
+from kvcore.classroom.identity.students import CANVAS
+from kvcore.classroom.messages import GradingError
+from kvcore.classroom.options import GradingOptions
+from kvcore.classroom.submissions import list_graded_lessons
+
+UNKNOWN_ASSIGNMENT = (
+    "No sheet to upload was written, because the assignment's lessons are unknown. To get one, run "
+    "the grader with only this --roster, any --assignment and --output, and a --lesson for each."
+)
+
+
+def settle_lessons(store: LockedStore, roster: Roster | None, options: GradingOptions) -> list[str]:
+    """Return the lessons of the roster's assignment, or [] if there is none or it is unknown.
+
+    Raises:
+        GradingError: The run has a lesson that the assignment lacks.
+    """
+    if not roster or not roster.assignment:
+        if options.change_lessons:
+            raise GradingError("--change-lessons needs Canvas's or Moodle's sheet as --roster.")
+        return []
+    lessons = store.read_lessons(roster.assignment)
+    # The lessons of a run for one student say nothing about the classmates' marks.
+    if options.change_lessons or not (lessons or options.student or options.forget):
+        lessons = options.lessons or (list(list_graded_lessons()) if options.submissions else [])
+        store.save_lessons(roster.assignment, lessons)
+    if lessons and (others := [it for it in options.lessons if it not in lessons]):
+        is_canvas = roster.source == CANVAS
+        name = f'"{roster.columns[-1]}"' if is_canvas else "of this output"
+        raise GradingError(
+            f"The assignment {name} has the lessons {', '.join(lessons)}, and not "
+            f"{', '.join(others)}. If you meant another, pass its "
+            f"{'--assignment' if is_canvas else 'own --output'}. To change this one, pass "
+            "--change-lessons and all of its lessons, without --student."
+        )
+    return lessons

@@ -1,0 +1,88 @@
+"""End a run: write the tables and the sheet to upload, and say what to check."""
+
+import sys
+
+from kvcore.classroom.fingerprint import describe_checks
+from kvcore.classroom.gradebook.assignments import UNKNOWN_ASSIGNMENT
+from kvcore.classroom.gradebook.book import Gradebook
+from kvcore.classroom.gradebook.outputs import EDITED, list_edited, write_table
+from kvcore.classroom.gradebook.results import ClassResults, GradingStage
+from kvcore.classroom.gradebook.store import LockedStore, lock_store
+from kvcore.classroom.gradebook.tables import build_table
+from kvcore.classroom.gradebook.upload import build_upload
+from kvcore.classroom.identity.rosters import ClassList
+from kvcore.classroom.messages import GradingError, print_message
+from kvcore.classroom.sheets.spreadsheets import format_csv, format_workbook
+
+
+def write_reports(book: Gradebook, *, is_finished: bool) -> None:
+    """Write or print the tables. Only a run that finished gets a sheet to upload.
+
+    Raises:
+        GradingError: A file was edited or is in use, or the sheet would be wrong.
+    """
+    files = book.files
+    with lock_store(files.store, may_wait=is_finished) as store:
+        results, class_list = store.read_class_results(), _choose_rosters(store, book)
+        table = build_table(results, class_list, [*book.lessons, *book.assignment])
+        if not book.options.output:
+            sys.stdout.buffer.write(format_csv(table))  # in UTF-8, like the file
+            return
+        edited = list_edited(store, (files.csv, files.workbook, files.upload))
+        for file, format_table in ((files.csv, format_csv), (files.workbook, format_workbook)):
+            if file not in edited:
+                write_table(store, file, format_table(table))
+        if edited := edited + book.edited_feedback:
+            raise GradingError(f"The results are saved. {EDITED}", map(str, edited))
+        print_message(
+            f"The grades are in {files.workbook.name}, and for programs in {files.csv.name}."
+        )
+        _report_doubts(results, class_list, book.lessons)
+        if is_finished:
+            _write_upload(store, results, class_list, book)
+
+
+def _choose_rosters(store: LockedStore, book: Gradebook) -> ClassList:
+    if book.roster:  # again, because another grader may have stored another assignment's
+        store.save_roster(book.roster)
+    class_list = store.read_class_list()
+    others = {*class_list.students, *class_list.sheet_rows}
+    if class_list.own_list and others and others.isdisjoint(class_list.own_rows):
+        print_message(
+            "Your earlier list matches no student, so the tables omit it. Pass a new one."
+        )
+        return ClassList(class_list.students, filter(None, [class_list.sheet]))
+    return class_list
+
+
+def _report_doubts(results: ClassResults, class_list: ClassList, lessons: list[str]) -> None:
+    outdated = [
+        student.label
+        for student, own in results.items()
+        if any(
+            it.stage is GradingStage.GRADED and it.checks != describe_checks() and lesson in lessons
+            for lesson, it in own.items()
+        )
+    ]
+    if names := ", ".join(outdated):
+        print_message(f"Graded with other checks, so a regrade may change their scores: {names}.")
+    unlisted = ", ".join(it.label for it in results if it not in class_list.own_rows)
+    if class_list.own_list and unlisted:
+        print_message(f"Not in your list: {unlisted}.")
+
+
+def _write_upload(
+    store: LockedStore, results: ClassResults, class_list: ClassList, book: Gradebook
+) -> None:
+    file, roster = book.files.upload, book.roster
+    if roster and book.assignment:
+        sheet = build_upload(results, class_list, book.assignment, book.skipped)
+        write_table(store, file, format_csv(sheet.rows))
+        print_message(f"Upload {file.name} to {roster.source}. {sheet.summary}", sheet.notes)
+    elif roster and roster.assignment:
+        if not (book.options.student or book.options.forget):  # the sheet was the run's purpose
+            raise GradingError(UNKNOWN_ASSIGNMENT)
+        print_message(UNKNOWN_ASSIGNMENT)
+    elif book.has_removed_upload or (book.options.changes_scores and class_list.sheet):
+        removal = f"Removed {file.name}, whose marks may be outdated. " * book.has_removed_upload
+        print_message(f"{removal}For a sheet to upload, pass the platform's sheet as --roster.")

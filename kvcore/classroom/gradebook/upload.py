@@ -1,0 +1,111 @@
+"""Build the sheet that a platform imports: one mark per student, for one assignment."""
+
+import re
+
+from kvcore.classroom.gradebook.results import (
+    ClassResults,
+    GradingStage,
+    LessonResult,
+    list_exercises,
+)
+from kvcore.classroom.gradebook.tables import format_statuses, list_points
+from kvcore.classroom.identity.rosters import ClassList, Roster
+from kvcore.classroom.identity.students import CANVAS, Student
+from kvcore.classroom.messages import GradingError
+from kvcore.classroom.sheets.spreadsheets import TableRow, parse_number
+from kvcore.structs import FrozenStruct
+
+_EXCUSED = "EX"
+_POINTS = re.compile(rf"(?i)[-\d.,\s]*|{_EXCUSED}|N/A")
+_NEEDS_POINTS = (
+    'The assignment\'s "Display Grade as" must be Points. As Complete/Incomplete, Canvas turns any '
+    "mark above 0 into full marks."
+)
+
+
+class UploadSheet(FrozenStruct):
+    """The headings and marks, with a summary and with notes on what to check."""
+
+    rows: list[TableRow]
+    summary: str
+    notes: list[str]
+
+
+def build_upload(
+    results: ClassResults, class_list: ClassList, lessons: list[str], skipped: dict[Student, str]
+) -> UploadSheet:
+    """Return the platform's sheet with the total of an assignment's `lessons`.
+
+    Args:
+        skipped: The students of this run whose number has another name in the sheet.
+
+    Raises:
+        GradingError: The platform would record wrong marks.
+    """
+    roster, exercises = class_list.sheet, list_exercises(results, lessons)
+    assert roster
+    _check_assignment(roster, [it for it in lessons if it not in {key[:2] for key in exercises}])
+    counted = {it: [own[n] for n in lessons if n in own] for it, own in results.items()}
+    counted = {student: own for student, own in counted.items() if own}
+    misnamed = {it.number for it in (*skipped, *class_list.find_misnamed(counted))}
+    statuses = format_statuses(results, class_list, lessons)
+
+    rows: list[TableRow] = [roster.columns]
+    changed, flagged = [], []
+    unlisted = counted.keys() - class_list.sheet_rows
+    left_out = dict.fromkeys(unlisted, f"not in {roster.source}'s sheet")
+    for student, row in class_list.sheet_rows.items():
+        *cells, old = row.cells
+        if old.upper() == _EXCUSED:
+            left_out[student] = "excused"
+        elif student.number in misnamed:
+            left_out[student] = "the submission and the roster have different names"
+        elif student in counted and (reason := _explain_omission(counted[student])):
+            left_out[student] = reason
+        elif student in counted:
+            share = sum(list_points(results[student], exercises)) / len(exercises)
+            mark = min(round(share * roster.maximum, 2), roster.maximum)
+            rows.append([*cells, f"{mark:.15g}".replace(".", roster.decimal_mark)])
+            flagged += [student.label] if statuses[student] != "ok" else []
+            if old and parse_number(old) != mark:
+                changed.append(f"{student.label} ({old} -> {mark:g})")
+
+    summary = (
+        f"Students: {len(rows) - 1}. Lessons: {', '.join(lessons)}. "
+        f"Points: {len(exercises)}, scaled to {roster.maximum:g}."
+    )
+    lists = {"It changes these marks": changed, "First review the status of": flagged}
+    notes = [f"{text}: {', '.join(labels)}." for text, labels in lists.items() if labels]
+    notes += sorted(f"It leaves out {it.label}: {reason}." for it, reason in left_out.items())
+    return UploadSheet(rows, summary, [*notes, _describe_import(roster)])
+
+
+def _check_assignment(roster: Roster, ungraded: list[str]) -> None:
+    refusal = "No sheet to upload was written."
+    if ungraded:
+        raise GradingError(f"{refusal} Nobody has been graded in lesson {', '.join(ungraded)}.")
+    grades = {row.cells[-1] for row in roster.rows if not _POINTS.fullmatch(row.cells[-1])}
+    if grades and roster.source == CANVAS:
+        raise GradingError(
+            f"{refusal} {_NEEDS_POINTS} The export has these grades:", sorted(grades)
+        )
+
+
+def _explain_omission(own: list[LessonResult]) -> str:
+    """Return why a student gets no mark, or "" if they get one."""
+    for result in own:
+        is_all_set = result.set_scores.keys() >= result.scores.keys()
+        if result.latest.obstacle and not is_all_set:
+            return f"the latest work has no result ({result.latest.obstacle})"
+    has_work = any(it.stage is GradingStage.GRADED or it.set_scores for it in own)
+    return "" if has_work else "no work in these lessons"
+
+
+def _describe_import(roster: Roster) -> str:
+    if roster.source == CANVAS:
+        return f'It is for "{roster.columns[-1]}". {_NEEDS_POINTS}'
+    return (
+        f"It overwrites marks that were changed on Moodle before {roster.rows[0].cells[1]}, when "
+        "the worksheet was saved, and skips those changed since. Unless you have just downloaded "
+        "that worksheet, download it again."
+    )

@@ -1,0 +1,100 @@
+"""Apply `--student`: find that student's work, and never take a classmate's for it."""
+
+import re
+
+from msgspec.structs import replace
+
+from kvcore.classroom.identity.downloads import Download, Handin, get_id
+from kvcore.classroom.identity.rosters import ClassList
+from kvcore.classroom.identity.students import IMPORTED, NAMES, Student, normalize_name
+from kvcore.classroom.messages import GradingError
+from kvcore.classroom.submissions import has_work, is_course_folder, list_files
+from kvcore.lessons import COURSE, EXAMPLES, EXTRAS, list_learner_files
+
+
+def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handin:
+    """Return the work of one student: their part of a class, or else the whole download.
+
+    Raises:
+        GradingError: The work may be a classmate's.
+    """
+    called, path = class_list.list_called(wanted), download.path
+
+    def is_theirs(entry: Student) -> bool:
+        is_alias = len(called) == 1 and called[0] in class_list.list_called(
+            entry.number or entry.name
+        )
+        return entry.is_called(wanted) or is_alias
+
+    files = list_files(path, download.excluded)
+    for part in map(normalize_name, path.parts):  # students choose the inner names
+        if (name := download.parse(part)) and is_theirs(name.student):
+            return Handin(name.student, part, files, name.version)
+    whole = Handin(Student(wanted), path.name, files)
+    if is_theirs(Student(get_id(files[0]))):
+        return whole
+
+    level, passed = download.list_inner(files, is_root=True), []
+    # The name of a student's own repository may resemble a platform's.
+    if class_list.students or class_list.rosters or not is_course_folder(level):
+        names = {path.parent.name: path.parent.name, path.name: get_id(files[0])}
+        for part, plain in names.items():
+            name = download.parse(normalize_name(part))
+            passed.append(Handin(name.student if name else Student(plain), part, files))
+    while level and not is_course_folder(level):
+        entries = download.split(level)
+        holders = [it for it in entries if it.student.source != NAMES or has_work(it.files)]
+        chosen = [it for it in holders or entries if is_theirs(it.student)]
+        if len(chosen) == 1:
+            return chosen[0]
+        if chosen or _count_submissions(holders) > 1:
+            raise GradingError(
+                f"{path} may hold several students' work. Pass one of these as --student, or "
+                f"rename it to {wanted} if it is all that student's:",
+                (f"'{it.student.label}' ({it.entry})" for it in chosen or holders),
+            )
+        passed += holders or entries
+        level = download.list_inner(holders[0].files if len(holders) == 1 else level)
+    resolve_student(whole, wanted, class_list)  # a mistyped ID is the likelier cause
+    for handin in passed:
+        entry = handin.student
+        if not is_theirs(entry) and (entry.source != NAMES or class_list.list_called(entry.name)):
+            raise GradingError(
+                f"{handin.entry} is named after another student than {wanted}. If the work is "
+                f"theirs all the same, copy it to a folder named {wanted}, and grade that folder."
+            )
+    return whole
+
+
+def _count_submissions(entries: list[Handin]) -> int:
+    """The course's own notebooks and folders count as one."""
+    course = {EXAMPLES, EXTRAS, *(file.name for file in list_learner_files(COURSE))}
+    return len({"" if it.entry in course else it.entry for it in entries})
+
+
+def resolve_student(
+    handin: Handin, wanted: str, class_list: ClassList
+) -> tuple[Handin, Student | None]:
+    """Return the work with its student, and the stored student who is the same under another key.
+
+    Raises:
+        GradingError: `wanted` means several students, or none of those in a roster.
+    """
+    student, known = handin.student, class_list.students
+    if student.source == NAMES:
+        called = class_list.find(wanted)
+        if not called and (class_list.rosters or re.fullmatch(r"#\d+", wanted)):
+            raise GradingError(
+                f"No student is called {wanted}. Pass the ID or the number that the table shows, "
+                "or a --roster that lists the student."
+            )
+        # An imported row may have another form of the name.
+        is_settled = called and (
+            called.number or called.source != IMPORTED or called in class_list.own_rows
+        )
+        student = called if called and is_settled else Student(wanted)
+    if any(student.key == other.key for other in known):
+        return replace(handin, student=student), None
+    # Calling a platform's student by a name, rather than by number, claims that name's row.
+    same = [it for it in known if not it.number and it.may_be_spelled(wanted)]
+    return replace(handin, student=student), same[0] if same else None
