@@ -2,15 +2,14 @@
 
 import json
 import os
-import re
-import subprocess
-import sys
+import sqlite3
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
-from random import Random
 
 import pytest
 
+from kvcore.classroom.gradebook import store
 from kvcore.classroom.gradebook.results import GradingStage, LessonResult
 from kvcore.classroom.gradebook.tables import format_status
 from kvcore.classroom.running import runners
@@ -20,8 +19,8 @@ from tests.support import fake_grader
 from tests.support.fake_grader import (
     BLANK,
     HALF,
-    KILLED,
     NAME,
+    SOLVED,
     WORK,
     build_notebook,
     grade,
@@ -29,9 +28,9 @@ from tests.support.fake_grader import (
     read_files,
     read_table,
     refuse,
+    start_grader,
     write,
 )
-from tests.support.require import ROOT
 
 pytestmark = pytest.mark.usefixtures("fake_runner")
 
@@ -65,12 +64,14 @@ def test_lessons_are_added_week_by_week():
 def test_older_work_replaces_a_result_only_for_a_stated_student(capsys):
     write({"class/ada.zip": HALF, "late/ada.zip": WORK}, ".")
     grade()
-    assert grade("late") == grade() == [("ada", "2", "ok")]
+    assert grade("late") == [("ada", "2", "ok")]
+    assert grade() == [("ada", "2", "b1: other work not counted (superseded)")]
     messages = capsys.readouterr().err
     assert "b1b: 0 -> 1" in messages
     assert "kept the earlier result, because this work has been superseded" in messages
-    assert grade("class", "--student=ada") == grade("late") == [("ada", "1", "ok")]
+    assert grade("class", "--student=ada") == [("ada", "1", "ok")]
     assert "b1b: 1 -> 0" in capsys.readouterr().err
+    assert grade("late") == [("ada", "1", "b1: other work not counted (superseded)")]
 
 
 def test_work_that_was_graded_as_the_wrong_students_can_be_forgotten(capsys):
@@ -100,24 +101,30 @@ def test_canvass_file_ids_tell_which_work_is_later():
     for folder, content in (("6", WORK), ("5", HALF), ("7", HALF), ("8", WORK)):
         write({f"ada_1_{folder}_a.zip": content}, folder)
     assert [grade(folder, "--from=canvas")[0][1] for folder in "65786"] == list("22122")
+    assert read_table("status") == [("ok",)]
 
 
 @pytest.mark.parametrize(
-    ("files", "exit_code"),
+    ("files", "exit_code", "status"),
     [
-        ({"a.txt": ""}, 0),
-        ({NAME: BLANK}, 0),
-        ({NAME: build_notebook(problems=["no answers"])}, 0),
-        ({NAME: build_notebook(has_failed=True)}, 1),
-        ({NAME: build_notebook(problems=["b1a inconclusive"])}, 1),
+        ({"00_start_here.ipynb": SOLVED}, 0, "ok"),
+        ({"a.txt": ""}, 0, "b1: newer work unreadable; unreadable (ada.zip/a.txt)"),
+        ({NAME: BLANK}, 0, "b1: other work not counted (unedited)"),
+        (
+            {NAME: build_notebook(problems=["no answers"])},
+            0,
+            "b1: other work not counted (no answers)",
+        ),
+        ({NAME: build_notebook(has_failed=True)}, 1, "b1: newer work failed"),
+        ({NAME: build_notebook(problems=["b1a inconclusive"])}, 1, "b1: newer work failed"),
     ],
 )
-def test_absent_work_and_failures_replace_nothing(capsys, files, exit_code):
+def test_absent_work_and_failures_replace_nothing(capsys, files, exit_code, status):
     write({"class/ada.zip": WORK, "late/ada.zip": pack(files), "late/bob.zip": WORK}, ".")
     grade("class", "--feedback=feedback")
     feedback = FEEDBACK.read_bytes()
     assert app(["grade", "late", "--lesson=b1", "--feedback=feedback"]) == exit_code
-    assert read_table("total", "status") == [("2", "ok")] * 2
+    assert read_table("total", "status") == [("2", status), ("2", "ok")]
     assert "b1: kept the earlier result" in capsys.readouterr().err
     assert FEEDBACK.read_bytes() == feedback
 
@@ -131,7 +138,7 @@ def test_failure_of_docker_replaces_nothing(monkeypatch):
     write({"ada.zip": HALF, "bob.zip": WORK})
     monkeypatch.setattr(fake_grader, "run_job", fail)
     assert app(["grade", "class", "--lesson=b1"]) == 1
-    assert read_table("total", "status") == [("2", "ok"), ("0", "b1: pending")]
+    assert read_table("total", "status") == [("2", "b1: newer work pending"), ("0", "b1: pending")]
 
 
 def test_names_the_results_of_other_checks(monkeypatch, capsys):
@@ -211,6 +218,7 @@ def test_status_fits_in_a_cell():
         ["class", "--output=notes.csv"],
         ["class", "--roster=grades.csv"],
         ["class", "--assignment=1"],
+        ["class", "--change-lessons"],
         ["class/ada.zip"],
         ["grades.csv"],
         ["class", "--feedback=class/feedback"],
@@ -219,6 +227,33 @@ def test_status_fits_in_a_cell():
 def test_invalid_arguments_change_nothing(capsys, arguments):
     write({"grades.csv": EARLIER, "notes.csv": "a,b", "class/ada.zip": WORK}, ".")
     assert refuse(capsys, *arguments).startswith("kvcore grade: ")
+
+
+@pytest.mark.parametrize("press_ctrl_c", [False, True])
+def test_waits_for_a_locked_store_until_ctrl_c(monkeypatch, press_ctrl_c):
+    def react(message):
+        messages.append(message)
+        if press_ctrl_c:
+            raise KeyboardInterrupt
+        viewer.close()
+
+    messages = []
+    write({"ada.zip": WORK})
+    grade()
+    monkeypatch.setattr(store, "_LOCK_ATTEMPT_SECONDS", 0)
+    monkeypatch.setattr(store, "print_message", react)
+    with closing(sqlite3.connect("grades.sqlite", isolation_level=None)) as viewer:
+        viewer.executescript("BEGIN; SELECT * FROM students")
+        assert app(["grade"]) == (130 if press_ctrl_c else 0)
+    assert messages == [
+        "Waiting for another grader or a database viewer to release grades.sqlite. Ctrl-C stops."
+    ]
+
+
+def test_good_resubmission_ends_the_wait_for_a_corrupt_one():
+    write({"class/ada.zip": "corrupt", "late/ada.zip": WORK}, ".")
+    assert grade("class", "--lesson=03")[0][2] == "unreadable (ada.zip); 03: missing; b1: missing"
+    assert grade("late", "--lesson=03") == [("ada", "2", "03: missing")]
 
 
 def test_damaged_store_is_left_alone(capsys):
@@ -237,6 +272,13 @@ def test_imports_the_table_of_an_earlier_release_once(capsys, earlier):
     assert "The edited total of li #2" in messages
     assert [total for _, total, _ in grade("late", "--from=canvas")] == ["1.667", "2", "3"]
     assert [path.read_bytes() for path in Path().glob("*.old-*")] == [earlier.encode()]
+
+
+def test_import_skips_a_row_of_averages(capsys):
+    write({"grades.csv": EARLIER + "Average,0.556,0.667,0.333,1.556,3,,,\n"}, ".")
+    assert app(["grade"]) == 0
+    assert read_table("student") == [("0012",), ("li",), ("li",)]
+    assert "Skipped the totals: Average" in capsys.readouterr().err
 
 
 def test_import_keeps_rows_with_the_same_id():
@@ -267,12 +309,6 @@ def test_student_option_restores_leading_zeros():
     ]
 
 
-def start_grader(*arguments, die_at=0):
-    command = [sys.executable, "-m", fake_grader.__name__, str(die_at), *arguments]
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "course")])}
-    return subprocess.run(command, env=environment, capture_output=True, check=False)
-
-
 @pytest.mark.slow
 def test_concurrent_graders_keep_each_others_results():
     write({"grades.csv": EARLIER}, ".")
@@ -283,58 +319,3 @@ def test_concurrent_graders_keep_each_others_results():
             list(pool.map(lambda it: start_grader(it, "--lesson=b1").returncode, "abc")) == [0] * 3
         )
     assert read_table("b1b").count(("1",)) == 91
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.repeat) for seed in range(1, 20))]
-)
-def test_random_gradings_and_kills_match_a_model(seed):
-    """The model holds each student's works in a lesson, of which the last one counts."""
-    random, model, downloads = Random(seed), {}, []
-    for step in range(24):
-        if not downloads or random.random() < 0.5:
-            lesson, works = random.choice(["00", "03"]), {}
-            for name in random.sample("abcde", random.randint(2, 4)):
-                works[name] = random.choice([None, "failed", *[random.randint(1, 999) / 1000] * 4])
-                report = (
-                    {"has_failed": True}
-                    if works[name] == "failed"
-                    else {"scores": {f"{lesson}a": works[name]}}
-                )
-                file = find_lesson(lesson).name if works[name] else "a.txt"
-                write({f"{step}/{name}/{file}": build_notebook(**report)}, ".")
-            downloads.append((str(step), lesson, works))
-        folder, lesson, works = random.choice([downloads[-1], random.choice(downloads)])
-        stated = random.choice([None, None, None, random.choice(list(works))])
-        arguments = [f"{folder}/{stated}", f"--student={stated}"] if stated else [folder]
-        arguments += [f"--lesson={lesson}", "--feedback=feedback"]
-        finished = list(works)  # a student whom a killed grader has not reported may have either
-        if random.random() < 0.4:
-            run = start_grader(*arguments, die_at=random.randint(1, 80))
-            assert run.returncode == KILLED or b"The grades are in" in run.stderr
-            finished = re.findall(r"(?m)^(\w): ", run.stderr.decode())
-            assert app(["grade"]) == 0 or not Path("grades.sqlite").exists()
-        else:
-            failures = [name for name in works if works[name] == "failed"]
-            assert app(["grade", *arguments]) == (stated in failures if stated else bool(failures))
-
-        scores = read_scores()
-        for name, work in [(stated, works[stated])] if stated else works.items():
-            history = model.setdefault((name, lesson), [])
-            is_stored = scores.get((name, lesson)) == work or name in finished
-            if isinstance(work, float) and (stated or work not in history) and is_stored:
-                history.append(work)
-        assert scores == {key: history[-1] for key, history in model.items() if history}
-
-
-def read_scores():
-    if not Path("grades.csv").exists():
-        return {}
-    header, *rows = (line.split(",") for line in Path("grades.csv").read_text("utf-8").splitlines())
-    return {
-        (row[0], key[:2]): float(cell)
-        for row in rows
-        for key, cell in zip(header, row, strict=True)
-        if key in ("00a", "03a") and float(cell)
-    }

@@ -19,12 +19,9 @@ from tests.support.fake_grader import (
     refuse,
     write,
 )
+from tests.support.platforms import moodle
 
 pytestmark = pytest.mark.usefixtures("fake_runner")
-
-
-def moodle(*prefixes, work=WORK):
-    return {f"{prefix}_assignsubmission_file/work.zip": work for prefix in prefixes}
 
 
 @pytest.mark.parametrize(
@@ -154,9 +151,11 @@ def test_mailed_work_needs_a_stated_student(capsys):
     grade("class", "--from=canvas")
     assert "--student 'wu #3'" in refuse(capsys, "mail")
     assert "'li #1'\n  'li #2'" in refuse(capsys, "mail/wu.zip", "--student=li")
+    assert "named after another student" in refuse(capsys, "mail/wu.zip", "--student=#2")
     assert "No student is called #4" in refuse(capsys, "mail/wu.zip", "--student=#4")
     grade("mail/wu.zip", "--student=wu")
-    assert [total for _, total, _ in grade("mail/wu.zip", "--student=#2")] == ["1", "2", "2"]
+    Path("mail/wu.zip").rename("mail/li.zip")
+    assert [total for _, total, _ in grade("mail/li.zip", "--student=#2")] == ["1", "2", "2"]
 
 
 @pytest.mark.parametrize(("stated", "totals"), [("li", ["2"]), ("#1", ["2", "1"])])
@@ -175,6 +174,53 @@ def test_student_option_picks_from_a_class(capsys, files):
     write({"a.zip": pack(files | {next(iter(files)): HALF})}, ".")
     assert "several students' work" in refuse(capsys, "a.zip", "--student=zoe")
     assert grade("a.zip", f"--student={name}") == [(name, "1", "ok")]
+
+
+@pytest.mark.parametrize(
+    ("path", "files", "cause"),
+    [
+        ("late", ["cy/work.zip", "di/work.zip"], "several students' work"),
+        ("late", ["week/cy.zip", "week/di.zip", "notes.txt"], "several students' work"),
+        ("late", [NAME, "cy/work.zip"], "several students' work"),
+        ("late", [f"{NAME}-cy.ipynb", f"{NAME}-di.ipynb"], "several students' work"),
+        ("late", ["bob/work.zip"], "bob is named after another student"),
+        ("late", ["week/Bob.zip", "notes.txt"], "Bob.zip is named after another student"),
+        ("late", ["bob.tar.gz"], "bob.tar.gz is named after another student"),
+        ("late", ["cy_1003_5_work.zip"], "named after another student"),
+        ("late", list(moodle("Cy_73")), "named after another student"),
+        ("late/bob", ["bob/work.zip"], "bob is named after another student"),
+        ("late/bob/work.zip", ["bob/work.zip"], "bob is named after another student"),
+        ("late/cy_1003_5_work.zip", ["cy_1003_5_work.zip"], "named after another student"),
+    ],
+)
+def test_student_option_never_takes_a_classmates_work(capsys, path, files, cause):
+    write({"ada.zip": HALF, "bob.zip": HALF})
+    write({name: SOLVED if name.endswith("ipynb") else WORK for name in files}, "late")
+    grade()
+    assert cause in refuse(capsys, path, "--student=ada")
+
+
+@pytest.mark.parametrize(
+    ("path", "files"),
+    [
+        ("late", ["work.zip", "notes.txt"]),
+        ("late", ["mail/work.zip"]),
+        ("late", ["ada/work.zip", "bob/work.zip"]),
+        ("late", [NAME, "index.ipynb", "extras/a.ipynb"]),
+        ("late", [".handout", NAME, "draft.ipynb", "bob/a.ipynb"]),
+        ("late/ada", ["ada/bob/work.zip", "ada/cy_1003_5_work.zip"]),
+    ],
+)
+def test_student_option_takes_the_only_submission_or_the_students_own(path, files):
+    write({"ada.zip": HALF, "bob.zip": HALF})
+    write({name: SOLVED if name.endswith("ipynb") else WORK for name in files}, "late")
+    grade()
+    assert [row[:2] for row in grade(path, "--student=ada")] == [("ada", "2"), ("bob", "1")]
+
+
+def test_repository_may_be_named_like_canvass_files():
+    write({".handout": "", NAME: SOLVED}, "cs_2027_1_ada")
+    assert grade("cs_2027_1_ada", "--student=ada") == [("ada", "2", "ok")]
 
 
 @pytest.mark.parametrize(

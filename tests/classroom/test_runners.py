@@ -2,7 +2,9 @@
 
 import os
 import shutil
+import subprocess
 import sys
+import tempfile
 import threading
 from pathlib import Path
 
@@ -16,7 +18,7 @@ from kvcore.classroom.running.runners import RunnerError, open_runner
 from kvcore.lessons import COURSE
 from kvcore.server.process import is_alive
 from tests.support.require import ROOT
-from tests.support.submissions import read_solution, run_job
+from tests.support.submissions import create_job, read_solution, run_job
 from tests.support.wait import eventually
 
 LANDLOCK = read_landlock_version()
@@ -64,23 +66,64 @@ assert open("shell.txt").read() == "works\\n" and "API_TOKEN" not in os.environ
     assert (report.scores["b1b"], report.has_failed) == (1, False)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 @pytest.mark.parametrize(
-    ("user_id", "version", "options", "message"),
+    ("version", "options", "message"),
     [
-        (0, 3, {}, "as root.*--image.*--trust-students"),
-        (1000, 0, {}, "Landlock.*--image.*--trust-students"),
-        (1000, 3, {"private": [COURSE / "grades.csv"]}, "could read.*grades.csv"),
-        (0, 3, {"private": [Path(sys.prefix, "class")], "trust_students": True}, "could read"),
-        (0, 0, {"private": [COURSE / "class"], "image": "grader"}, "could read"),
+        (11, {}, "--image.*--trust-students"),
+        (0, {}, "--image.*--trust-students"),
+        (3, {"private": [COURSE / "grades.csv"], "trust_students": True}, "could read.*grades.csv"),
+        (3, {"private": [Path(sys.prefix, "class")], "trust_students": True}, "could read"),
+        (0, {"private": [COURSE / "class"], "image": "grader"}, "could read"),
     ],
 )
-def test_refuses_if_jobs_could_reach_private_files(monkeypatch, user_id, version, options, message):
-    monkeypatch.setattr(os, "geteuid", lambda: user_id)
+def test_refuses_if_jobs_could_reach_private_files(monkeypatch, version, options, message):
     monkeypatch.setattr(runners, "read_landlock_version", lambda: version)
     runner = open_runner(**{"image": None, "trust_students": False} | options)
     with pytest.raises(RunnerError, match=message), runner:
         pass
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not LANDLOCK, reason="needs Landlock")
+def test_job_reads_library_folders_unless_they_are_relative_or_private(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    folders = [tmp_path / name for name in ("lib", "relative", "course", "home")]
+    for folder in folders:
+        folder.mkdir()
+    listed = [folders[0], "relative", "", *folders[2:], "/no/such/folder", tempfile.gettempdir()]
+    monkeypatch.setenv("LD_LIBRARY_PATH", os.pathsep.join(map(str, listed)))
+    monkeypatch.setenv("HOME", str(folders[3]))
+    with open_runner(None, trust_students=True, private=[folders[2] / "grades.csv"]) as run:
+        report = run(create_job(*(f"import os; os.listdir('{folder}')" for folder in folders)))
+    assert (list(report.errors), report.has_failed) == ([1, 2, 3], False)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not LANDLOCK, reason="needs Landlock")
+def test_rules_keep_their_folders_open(tmp_path):
+    script = (
+        "import os, pathlib; from kvcore.classroom.running.confinement import confine\n"
+        f"confine(pathlib.Path.cwd(), {LANDLOCK}, [])\n"
+        "print(*(os.path.realpath(it) for it in os.scandir('/proc/self/fd')), sep='\\n')"
+    )
+    output = subprocess.check_output([sys.executable, "-c", script], cwd=tmp_path, text=True)
+    assert {str(tmp_path), str(fingerprint.KVCORE)} <= set(output.splitlines())
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not LANDLOCK, reason="needs Landlock")
+def test_grades_without_landlock_if_python_cannot_start_under_it(tmp_path, monkeypatch, capsys):
+    # A file outside the readable folders stands for a library in a prefix of its own.
+    (tmp_path / "library").touch()
+    (tmp_path / "lib").mkdir()
+    monkeypatch.setenv("LD_LIBRARY_PATH", str(tmp_path / "lib"))
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "lib"))
+    (tmp_path / "lib/sitecustomize.py").write_text(
+        f"try: open('{tmp_path}/library').close()\nexcept OSError: raise SystemExit(1)", "utf-8"
+    )
+    report = run_job(read_solution("b1b"))
+    assert (report.scores["b1b"], report.has_failed) == (1, False)
+    assert "can't start under Landlock" in capsys.readouterr().err
 
 
 @pytest.mark.slow

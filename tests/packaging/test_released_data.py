@@ -1,4 +1,4 @@
-"""The stores, backups, work and grades that release 0.6.9 wrote still open whole.
+"""The stores, backups, work and grades that earlier releases wrote still open whole.
 
 `release-0.6.9.zip` holds the real files, so never regenerate it with a later release. Its
 `write_data.py` ran under 0.6.9, and saved what that release read back in `expected.json`:
@@ -9,6 +9,9 @@
     grades.csv          a download from Canvas, a mailed archive and an instructor's own column
 
 Each TTL and ack wait has either passed or lasts a century, so today's date doesn't matter.
+
+`grades-0.7.0.zip` has that release's results for a Canvas class and a Moodle assignment, with the
+script that wrote them.
 """
 
 import base64
@@ -22,12 +25,15 @@ from pathlib import Path
 import pytest
 from msgspec.structs import asdict
 
+from kvcore.classroom.running import runners
 from kvcore.classroom.submissions import Submission, list_files
 from kvcore.cli.app import app
 from kvcore.lab import progress, progress_file, unpack_work
 from kvcore.lesson_copies import MANIFEST, copy_lessons
 from kvcore.lessons import find_lesson
-from tests.support import servers
+from tests.support import fake_grader, servers
+from tests.support.fake_grader import read_table
+from tests.support.platforms import read_marks
 from tests.support.raw_client import RawClient
 from tests.support.require import require
 from tests.support.wait import eventually
@@ -177,3 +183,46 @@ def test_grades_keep_every_cell():
 
     assert app(["grade", "--roster", "grades.old-1.csv"]) == 0
     assert read_grades() == rows
+
+
+@pytest.fixture
+def _term(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    shutil.unpack_archive(ARCHIVE.with_name("grades-0.7.0.zip"))
+
+
+@pytest.mark.usefixtures("_term")
+@pytest.mark.parametrize(
+    ("folder", "roster"), [("canvas", "gradebook.csv"), ("moodle", "worksheet.csv")]
+)
+def test_results_give_the_same_table_and_marks(monkeypatch, folder, roster):
+    monkeypatch.chdir(folder)
+    table, marks = Path("grades.csv").read_bytes(), read_marks()
+    Path("grades.csv").unlink()
+    assert app(["grade"]) == 0
+    assert Path("grades.csv").read_bytes() == table
+    assert app(["grade", f"--roster={roster}", "--lesson=00"]) == 0
+    assert (Path("grades.csv").read_bytes(), read_marks()) == (table, marks)
+
+
+@pytest.mark.usefixtures("_term")
+def test_results_keep_their_history_and_take_an_appeal(monkeypatch, capsys):
+    monkeypatch.chdir("canvas")
+    monkeypatch.setattr(runners, "open_runner", fake_grader.open_runner)
+    sheet = "--roster=gradebook.csv"
+    appeal = ["--student=#1002", "--set-score=00a=1", "--reason=Granted", "--feedback=feedback"]
+    assert app(["grade", sheet, *appeal]) == 0
+    assert read_marks() is None
+    assert "the assignment's lessons are unknown" in capsys.readouterr().err
+    feedback = Path("feedback/roebob #1002/00_start_here.ipynb").read_text("utf-8")
+    assert all(it in feedback for it in ("Points: 1 of 1", "00a: 1 of 1", "Granted", "after_crash"))
+
+    # Max's lesson 03 was imported as pending, and Wei's file is corrupt.
+    assert app(["grade", sheet, "--lesson=00", "--lesson=03"]) == 0
+    assert read_marks() == {1001: 10, 1002: 7.5}
+    assert app(["grade", "first", sheet, "--lesson=00"]) == 0
+    assert (
+        "00: kept the earlier result, because this work has been superseded"
+        in capsys.readouterr().err
+    )
+    assert read_table("00a", "status")[0] == ("1", "ok")

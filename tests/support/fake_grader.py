@@ -8,6 +8,7 @@ import csv
 import io
 import json
 import os
+import subprocess
 import sys
 import zipfile
 from contextlib import nullcontext
@@ -16,10 +17,12 @@ from pathlib import Path
 
 import msgspec
 
+from kvcore.classroom.gradebook.book import Gradebook
 from kvcore.classroom.running import runners
 from kvcore.classroom.running.jobs import GradingReport
 from kvcore.cli.app import app
 from kvcore.lessons import find_lesson
+from tests.support.require import ROOT
 
 KILLED = 9
 STORING_CALLS = ("execute", "write", "replace", "unlink")
@@ -72,6 +75,24 @@ def read_table(*columns):
 def grade(path="class", *options):
     assert app(["grade", path, "--lesson=b1", *options]) == 0
     return read_table("student", "total", "status")
+
+
+def interrupt_after(monkeypatch, students):
+    """Press Ctrl-C once this many students have been recorded."""
+    calls, record = count(), Gradebook.record
+
+    def record_or_interrupt(*arguments):
+        if next(calls) == students:
+            raise KeyboardInterrupt
+        record(*arguments)
+
+    monkeypatch.setattr(Gradebook, "record", record_or_interrupt)
+
+
+def start_grader(*arguments, die_at=0):
+    command = [sys.executable, "-m", "tests.support.fake_grader", str(die_at), *arguments]
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "course")])}
+    return subprocess.run(command, env=environment, capture_output=True, check=False)
 
 
 def read_files():

@@ -62,7 +62,9 @@ def check_identities(
         cases += _find_other_assignment(handins, known, roster)
     if cases:
         raise GradingError("Nothing was graded, because these students are unclear:", cases)
-    return joined.find_misnamed(new) if roster and roster.source != NAMES else {}
+    misnamed = joined.find_misnamed(new) if roster and roster.source != NAMES else {}
+    skipped = (handin for handin in handins if handin.student in misnamed)
+    return {it.student: f"{it.entry}: {misnamed[it.student]}" for it in skipped}
 
 
 def _compare_handins(handins: list[Handin]) -> Iterator[str]:

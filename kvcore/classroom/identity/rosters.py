@@ -131,7 +131,7 @@ class ClassList:
         """
         listed = {it: self.sheet_rows[it].student for it in students if it in self.sheet_rows}
         misnamed = {
-            student: f"{student.label}: the roster has {other.label}"
+            student: f"the roster has {other.label}"
             for student, other in listed.items()
             if not is_same_name(student.name, other.name)
             and not (self.sheet and self.sheet.is_anonymous(student))
@@ -140,7 +140,7 @@ class ClassList:
             raise GradingError(
                 "Most names differ from the roster's. Grade groups without --roster. If a name has "
                 "changed, download both files again.",
-                misnamed.values(),
+                (f"{student.label}: {other}" for student, other in misnamed.items()),
             )
         return misnamed
 

@@ -1,0 +1,110 @@
+"""Scores that an instructor sets, as after an appeal."""
+
+import shutil
+from pathlib import Path
+
+import nbformat
+import pytest
+
+from kvcore.cli.app import app
+from tests.support.fake_grader import HALF, NAME, WORK, grade, read_files, read_table, refuse, write
+from tests.support.platforms import CANVAS, CANVAS_WORK, ROSTER, read_marks
+
+APPEAL = ("--student=ada", "--set-score=b1b=0,5", "--reason==A1 <b>is</b>\nright")
+FEEDBACK = Path("feedback/ada", NAME)
+
+
+@pytest.fixture(autouse=True)
+def _grade_class(fake_runner):
+    write({"class/ada.zip": HALF, "class/bob.zip": HALF, "late/ada.zip": WORK}, ".")
+    grade("class", "--feedback=feedback")
+
+
+def read_feedback(file=FEEDBACK):
+    return "\n".join(cell.source for cell in nbformat.read(file, as_version=4).cells)
+
+
+def test_set_score_shows_everywhere_survives_a_regrade_and_can_be_withdrawn(capsys):
+    before = {file: file.read_bytes() for file in (Path("grades.csv"), FEEDBACK)}
+    assert grade(*APPEAL) == [("ada", "1.5", "ok"), ("bob", "1", "ok")]
+    assert "The student sees the reason" in capsys.readouterr().err
+    assert read_table("b1b", "set_scores")[0] == (
+        "0.5",
+        "b1b: 0.5 instead of 0 (=A1 <b>is</b> right)",
+    )
+    feedback = read_feedback()
+    assert all(
+        it in feedback
+        for it in ("Points: 1.5 of 2", "b1b: 0.5 of 1", "\n\n    =A1 <b>is</b> right")
+    )
+
+    assert grade("class", "--feedback=feedback")[0] == ("ada", "1.5", "ok")
+    assert read_feedback() == feedback
+    grade("--student=ada", "--withdraw-score=b1b")
+    assert {file: file.read_bytes() for file in before} == before
+
+
+def test_reports_new_work_beneath_a_set_score(capsys):
+    grade(*APPEAL)
+    assert grade("late", "--feedback=feedback")[0] == (
+        "ada",
+        "1.5",
+        "b1: b1b changed beneath its set score",
+    )
+    assert "b1b: 0 -> 1, but your set score of 0.5 counts" in capsys.readouterr().err
+    assert "instead of the check's 1." in read_feedback()
+    assert grade(*APPEAL)[0] == ("ada", "1.5", "ok")
+    assert grade("--student=ada", "--withdraw-score=b1b")[0] == ("ada", "2", "ok")
+
+
+def test_absent_student_can_get_a_score():
+    for file in Path().glob("grades.*"):
+        file.unlink()
+    write({"roster.csv": CANVAS}, ".")
+    write(CANVAS_WORK, "canvas")
+    grade("canvas", ROSTER, "--assignment=778")
+    grade("--student=d", *APPEAL[1:], ROSTER, "--assignment=778", "--feedback=feedback")
+    assert read_marks()[1004] == 2.5
+    assert "Points: 0.5 of 2" in read_feedback(Path("feedback/roeal #1004", NAME))
+
+
+def test_copy_of_the_folder_updates_its_own_feedback(tmp_path_factory, monkeypatch):
+    original, copy = FEEDBACK.resolve(), tmp_path_factory.mktemp("copy")
+    shutil.copytree(".", copy, dirs_exist_ok=True)
+    monkeypatch.chdir(copy)
+    grade(*APPEAL)
+    assert ("Points: 1.5" in read_feedback(), "Points: 1.5" in read_feedback(original)) == (
+        True,
+        False,
+    )
+
+
+def test_edited_feedback_stops_the_change(capsys):
+    write({FEEDBACK: FEEDBACK.read_bytes().replace(b"No answer", b"Sorry, no answer")}, ".")
+    assert "someone has edited" in refuse(capsys, *APPEAL)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "cause"),
+    [
+        (APPEAL[:2], "--reason"),
+        ((*APPEAL[:2], "--reason=" + "x" * 1001), "1,000 characters"),
+        (APPEAL[1:], "pass --student"),
+        (("class", *APPEAL), "without SUBMISSIONS"),
+        ((*APPEAL, "--student=eve"), "No student is called eve"),
+        ((*APPEAL, "--set-score=b1z=1"), "no exercise b1z"),
+        ((*APPEAL, "--set-score=03a=1"), "no exercise 03a"),
+        ((*APPEAL, "--withdraw-score=b1b"), "Either set or withdraw"),
+        ((*APPEAL, "--withdraw-score=b1a"), "no set score for b1a"),
+        ((*APPEAL, "--output=other.csv"), "There is no other.sqlite"),
+    ],
+)
+def test_slip_changes_nothing(capsys, arguments, cause):
+    assert cause in refuse(capsys, *arguments)
+
+
+@pytest.mark.parametrize("text", ["b1a", "b1a=", "b1a=1.5", "b1a=-1", "b1a=nan", "=1"])
+def test_score_is_from_0_to_1(text):
+    before = read_files()
+    assert app(["grade", *APPEAL, f"--set-score={text}"]) == 2
+    assert read_files() == before

@@ -1,0 +1,226 @@
+"""Which marks reach the sheet to upload."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from kvcore.cli.app import app
+from tests.support.fake_grader import (
+    BLANK,
+    HALF,
+    NAME,
+    WORK,
+    build_notebook,
+    grade,
+    interrupt_after,
+    pack,
+    read_table,
+    refuse,
+    write,
+)
+from tests.support.platforms import CANVAS, CANVAS_WORK, MOODLE, ROSTER, moodle, read_marks
+
+QUIZ = (ROSTER, "--assignment=778")  # worth 10 points
+START = "00_start_here.ipynb"
+
+
+@pytest.fixture(autouse=True)
+def _write_class(fake_runner):
+    write({"roster.csv": CANVAS}, ".")
+    write(CANVAS_WORK)
+
+
+def test_regrading_one_lesson_still_totals_the_assignment(capsys):
+    grade("class", *QUIZ, "--lesson=00")
+    marks = {1001: 3.33, 1002: 6.67, 1003: 6.67}
+    assert read_marks() == marks
+    assert "First review the status of: oneiljosé #1001, liwei #1002" in capsys.readouterr().err
+    for arguments in (
+        ["class", "--student=#1001", "--lesson=b1"],
+        ["class", "--lesson=00"],
+        ["class"],
+        [],
+    ):
+        assert app(["grade", *arguments, *QUIZ]) == 0
+        assert read_marks() == marks
+    assert Path("grades.csv").read_text("utf-8").startswith("student,00a,b1a,b1b,total")
+
+    grade(ROSTER, "--assignment=777")
+    assert read_marks() == {1001: 1.25, 1002: 2.5}
+    grade("class", "--from=canvas")
+    assert read_marks() is None
+
+
+def test_other_lessons_stop_the_run_until_the_assignment_is_changed(capsys):
+    grade("class", *QUIZ)
+    assert "has the lessons b1, and not 00" in refuse(capsys, "class", *QUIZ, "--lesson=00")
+    assert "without --student" in refuse(capsys, "class", *QUIZ, "--change-lessons", "--student=b")
+    assert app(["grade", *QUIZ, "--lesson=00", "--lesson=b1", "--change-lessons"]) == 1
+    assert "Nobody has been graded in lesson 00" in capsys.readouterr().err
+    assert app(["grade", "class", *QUIZ]) == 0
+    assert read_marks()[1002] == 6.67
+    grade(*QUIZ, "--change-lessons")
+    assert read_marks()[1002] == 10
+
+
+def test_moodles_output_is_one_assignment(capsys):
+    write({"roster.csv": MOODLE}, ".")
+    write(moodle("Al Roe_72"), "moodle")
+    grade("moodle", ROSTER)
+    assert "pass its own --output" in refuse(capsys, "moodle", ROSTER, "--lesson=00")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "exit_code"),
+    [
+        (["class", "--student=#1001", "--lesson=b1"], 0),
+        (["--forget=#1003", "--lesson=b1"], 0),
+        ([], 1),
+    ],
+)
+def test_only_a_run_for_the_class_defines_an_assignment(capsys, arguments, exit_code):
+    grade("class", "--from=canvas")
+    assert app(["grade", *arguments, *QUIZ]) == exit_code
+    assert read_marks() is None
+    assert "a --lesson for each" in capsys.readouterr().err
+    grade("class", *QUIZ, "--lesson=00")
+    assert read_marks()[1002] == 6.67
+
+
+def test_new_work_in_a_lesson_that_was_not_regraded_is_pending(capsys):
+    grade("class", *QUIZ, "--lesson=00")
+    write(
+        {"roeal_1004_8_a.zip": WORK, f"roeal_1004_9_{START}": build_notebook(scores={"00a": 1})},
+        "late",
+    )
+    assert grade("late", *QUIZ)[-1] == ("roeal", "2", "00: pending")
+    assert 1004 not in read_marks()
+    assert app(["grade", "late", *QUIZ]) == 0
+    assert read_marks()[1004] == 10
+
+
+def test_interrupted_run_leaves_no_sheet_and_names_the_unreached(monkeypatch, capsys):
+    grade("class", *QUIZ)
+    write({"liwei_1002_8_a.zip": HALF, "oneiljosé_1001_9_a.zip": WORK}, "late")
+    with monkeypatch.context() as patch:
+        interrupt_after(patch, 1)
+        assert app(["grade", "late", *QUIZ]) == 130
+    assert read_marks() is None
+    assert "Stopped before grading these students: oneiljosé #1001." in capsys.readouterr().err
+
+    assert grade("class", *QUIZ)[2] == ("oneiljosé", "1", "b1: newer work pending")
+    assert read_marks() == {1002: 5, 1003: 10}
+    assert "#1001: the latest work has no result (pending)" in capsys.readouterr().err
+    grade("late", *QUIZ)
+    assert read_marks()[1001] == 10
+
+
+@pytest.mark.parametrize(
+    ("work", "cause"),
+    [
+        (b"corrupt", "unreadable"),
+        (pack({NAME: BLANK, "real.ipynb": "{"}), "unreadable"),
+        (pack({NAME: build_notebook(has_failed=True)}), "failed"),
+    ],
+    ids=["archive", "notebook", "grader"],
+)
+@pytest.mark.parametrize(
+    "remedy",
+    [["class"], ["--set-score=b1a=1", "--set-score=b1b=0", "--reason=Agreed"]],
+    ids=["earlier work", "set scores"],
+)
+def test_latest_work_without_a_result_gets_no_mark(capsys, work, cause, remedy):
+    grade("class", *QUIZ)
+    write({"oneiljosé_1001_9_a.zip": work}, "late")
+    assert app(["grade", "late", *QUIZ]) == (cause == "failed")
+    assert 1001 not in read_marks()
+    assert f"#1001: the latest work has no result ({cause})" in capsys.readouterr().err
+    grade(*remedy, "--student=#1001", *QUIZ)
+    assert read_marks()[1001] == 5
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        "b1: pending",
+        "b1: kernel error (killed)",
+        "b1: b1a inconclusive",
+        "unreadable (a.zip); b1: missing",
+        "too large; b1: unedited",
+        "b1: newer work unreadable",
+    ],
+)
+def test_imported_row_without_a_result_gets_no_mark(status):
+    rows = f"oneiljosé,1,0,0,1,3,{status},#1001\nliwei,0,0,0,0,3,unreadable (a.ipynb),#1002\n"
+    write({"grades.csv": f"student,00a,b1a,b1b,total,possible,status,platform_number\n{rows}"}, ".")
+    grade(*QUIZ, "--lesson=00")
+    assert read_marks() == {1002: 0}
+
+
+@pytest.mark.parametrize("file", ["grades.xlsx", "grades.csv"])
+def test_table_that_is_open_in_excel_leaves_no_stale_sheet(monkeypatch, capsys, file):
+    def deny(source, target):
+        if Path(target).name == file:
+            raise PermissionError(13, "Access is denied")
+        os.replace(source, target)
+
+    grade("class", *QUIZ)
+    write({"oneiljosé_1001_9_a.zip": WORK}, "late")
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "replace", deny)
+        assert app(["grade", "late", *QUIZ]) == 1
+    assert read_marks() is None
+    assert "close it, and run the grader again. The results are safe." in capsys.readouterr().err
+    grade(*QUIZ)
+    assert read_marks()[1001] == 10
+
+
+@pytest.mark.parametrize(("old", "is_points"), [("complete", False), ("B+", False), ("N/A", True)])
+def test_canvass_assignment_must_be_in_points(capsys, old, is_points):
+    write({"roster.csv": CANVAS.replace("8.00", old)}, ".")
+    assert app(["grade", "class", "--lesson=b1", *QUIZ]) == (not is_points)
+    assert (read_marks() is not None, read_table("total")[0]) == (is_points, ("2",))
+    assert "must be Points" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("name", ["doe", "liwei"])
+def test_student_who_is_not_in_the_sheet_is_graded_and_left_out(capsys, name):
+    write({f"{name}_1009_9_a.zip": WORK})
+    assert (name, "2", "not in Canvas's sheet") in grade("class", *QUIZ)
+    assert read_marks() == {1001: 5, 1002: 10, 1003: 10}
+    assert f"It leaves out {name} #1009: not in Canvas's sheet." in capsys.readouterr().err
+
+
+def test_stops_at_the_worksheet_of_another_assignment(capsys):
+    write({"roster.csv": MOODLE}, ".")
+    write(moodle("Al Roe_72"), "first")
+    write(moodle("Al Roe_82"), "second")
+    assert "its own worksheet" in refuse(capsys, "second", ROSTER)
+    grade("first", ROSTER)
+    assert "its own worksheet" in refuse(capsys, "second", ROSTER)
+
+
+def test_number_with_another_name_stores_and_uploads_nothing(capsys):
+    grade("class", *QUIZ)
+    write({"team_1001_8_a.zip": WORK, "roeal_1004_9_a.zip": HALF}, "late")
+    assert app(["grade", "late", *QUIZ]) == 1
+    assert read_table("student", "total")[2:] == [("oneiljosé", "1"), ("roeal", "1")]
+    assert read_marks() == {1002: 10, 1003: 10, 1004: 5}
+    assert "team_1001_8_a.zip: the roster has oneiljosé #1001" in capsys.readouterr().err
+
+
+def test_result_under_another_name_is_not_uploaded():
+    write({"team_1004_9_a.zip": WORK})
+    grade("class", "--from=canvas")
+    grade(*QUIZ)
+    assert list(read_marks()) == [1001, 1002, 1003]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_same"), [("roealjr", True), ("roealiii", True), ("roealan", False)]
+)
+def test_suffix_is_no_difference(name, is_same):
+    write({f"{name}_1004_9_a.zip": WORK})
+    assert app(["grade", "class", "--lesson=b1", *QUIZ]) == (not is_same)
+    assert (1004 in read_marks()) == is_same
