@@ -1,6 +1,7 @@
 """One run of `kvcore grade`, from the download to the tables."""
 
 import hashlib
+import sys
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -97,11 +98,11 @@ def _grade_submissions(path: Path, book: Gradebook, stack: ExitStack) -> list[st
         runners.open_runner(options.image, trust_students=options.trust_students, private=private)
     )
     # New work in a lesson that this run omits is pending, so that the sheet can't count it as 0.
-    lessons = [it for it in list_graded_lessons() if it in (*book.lessons, *book.assignment)]
+    lessons = [it for it in list_graded_lessons() if it in book.related_lessons]
     works = [_read_work(handin, lessons) for handin in handins]
     book.enroll(handins, [work.results for work in works])
 
-    advice = "If the name has changed, download both files again."
+    advice = "If the name has changed, download both files again, and pass both."
     faults = [f"{difference}. {advice}" for difference in book.skipped.values()]
     advice = "Grade it again, on a slow machine with KVCOURSE_TIMEOUT_FACTOR=5."
     try:
@@ -125,8 +126,7 @@ def _report_stop(book: Gradebook) -> None:
     try:
         write_reports(book, is_finished=False)
     except GradingError as error:  # it must not hide why the run stopped
-        message, *cases = str(error).split("\n  ")
-        print_message(message, cases)
+        print(error, file=sys.stderr)
 
 
 def _read_work(handin: Handin, lessons: list[str]) -> _StudentWork:
@@ -166,8 +166,7 @@ def _grade_work(
             report = run(GradingJob(key, submitted, student, seeds, options.time_limit))
             result = _apply_report(key, result, submitted, report, options)
         results[key] = result
-        if options.feedback:
-            feedback[key] = build_feedback(key, submitted, result, report)
+        feedback[key] = build_feedback(key, submitted, result, report)
     return work.student, results, feedback
 
 

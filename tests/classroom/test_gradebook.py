@@ -68,7 +68,7 @@ def test_older_work_replaces_a_result_only_for_a_stated_student(capsys):
     assert grade() == [("ada", "2", "b1: other work not counted (superseded)")]
     messages = capsys.readouterr().err
     assert "b1b: 0 -> 1" in messages
-    assert "kept the earlier result, because this work has been superseded" in messages
+    assert "kept the earlier result, because later work has superseded this" in messages
     assert grade("class", "--student=ada") == [("ada", "1", "ok")]
     assert "b1b: 1 -> 0" in capsys.readouterr().err
     assert grade("late") == [("ada", "1", "b1: other work not counted (superseded)")]
@@ -88,13 +88,16 @@ def test_work_that_was_graded_as_the_wrong_students_can_be_forgotten(capsys):
     assert read_table("student", "total") == [("bob", "1")]
 
 
-def test_names_feedback_that_a_regrade_outdates(capsys):
+def test_regrade_updates_the_feedback_unless_it_was_edited(capsys):
     write({"class/ada.zip": HALF, "late/ada.zip": WORK}, ".")
     grade("class", "--feedback=feedback")
-    grade()
-    assert "outdated" not in capsys.readouterr().err
     grade("late")
+    assert "Points: 2 of 2" in FEEDBACK.read_text("utf-8")
+    edited = FEEDBACK.read_bytes().replace(b"Points: 2", b"Well done: 2")
+    write({FEEDBACK: edited}, ".")
+    grade("class", "--student=ada")
     assert f"{FEEDBACK} is outdated" in capsys.readouterr().err
+    assert FEEDBACK.read_bytes() == edited
 
 
 def test_canvass_file_ids_tell_which_work_is_later():
@@ -109,6 +112,7 @@ def test_canvass_file_ids_tell_which_work_is_later():
     [
         ({"00_start_here.ipynb": SOLVED}, 0, "ok"),
         ({"a.txt": ""}, 0, "b1: newer work unreadable; unreadable (ada.zip/a.txt)"),
+        ({"answers.ipynb": SOLVED}, 0, "b1: other work not counted (unused)"),
         ({NAME: BLANK}, 0, "b1: other work not counted (unedited)"),
         (
             {NAME: build_notebook(problems=["no answers"])},
@@ -248,6 +252,13 @@ def test_waits_for_a_locked_store_until_ctrl_c(monkeypatch, press_ctrl_c):
     assert messages == [
         "Waiting for another grader or a database viewer to release grades.sqlite. Ctrl-C stops."
     ]
+
+
+def test_older_download_from_canvas_keeps_the_status():
+    blank = pack({NAME: build_notebook(problems=["no answers"])})
+    write({"class/a_1_5_a.zip": WORK, "late/a_1_6_a.zip": blank}, ".")
+    rows = [grade(folder, "--from=canvas") for folder in ("class", "late", "class")]
+    assert rows[2] == [("a", "2", "b1: other work not counted (no answers)")]
 
 
 def test_good_resubmission_ends_the_wait_for_a_corrupt_one():

@@ -185,6 +185,10 @@ def test_student_option_picks_from_a_class(capsys, files):
         ("late", [f"{NAME}-cy.ipynb", f"{NAME}-di.ipynb"], "several students' work"),
         ("late", ["bob/work.zip"], "bob is named after another student"),
         ("late", ["week/Bob.zip", "notes.txt"], "Bob.zip is named after another student"),
+        ("late", ["cy.tar.gz", "di.zip"], "several students' work"),
+        ("late", ["bob (1).zip"], "named after another student"),
+        ("late", ["progress.json", "bob.zip", "cy.zip"], "bob.zip is named after another student"),
+        (f"late/bob/work/{NAME}", [f"bob/work/{NAME}"], "bob is named after another student"),
         ("late", ["bob.tar.gz"], "bob.tar.gz is named after another student"),
         ("late", ["cy_1003_5_work.zip"], "named after another student"),
         ("late", list(moodle("Cy_73")), "named after another student"),
@@ -205,9 +209,10 @@ def test_student_option_never_takes_a_classmates_work(capsys, path, files, cause
     [
         ("late", ["work.zip", "notes.txt"]),
         ("late", ["mail/work.zip"]),
+        ("late", ["ada_final.zip"]),
         ("late", ["ada/work.zip", "bob/work.zip"]),
         ("late", [NAME, "index.ipynb", "extras/a.ipynb"]),
-        ("late", [".handout", NAME, "draft.ipynb", "bob/a.ipynb"]),
+        ("late", [".handout", NAME, "draft.ipynb", "mine/a.ipynb"]),
         ("late/ada", ["ada/bob/work.zip", "ada/cy_1003_5_work.zip"]),
     ],
 )
@@ -216,6 +221,11 @@ def test_student_option_takes_the_only_submission_or_the_students_own(path, file
     write({name: SOLVED if name.endswith("ipynb") else WORK for name in files}, "late")
     grade()
     assert [row[:2] for row in grade(path, "--student=ada")] == [("ada", "2"), ("bob", "1")]
+
+
+def test_students_unreadable_entry_is_theirs():
+    write({"ada.tar.gz": "", "cy.zip": WORK})
+    assert grade("class", "--student=ada") == [("ada", "0", "unreadable (ada.tar.gz); b1: missing")]
 
 
 def test_repository_may_be_named_like_canvass_files():

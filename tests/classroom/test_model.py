@@ -42,6 +42,7 @@ class Model:
         self.is_canvas = is_canvas
         self.seen, self.latest, self.counted = defaultdict(list), {}, {}
         self.set_scores, self.assignments, self.graded_lessons = {}, {}, set()
+        self.received = set()
 
     def is_new(self, key, work):
         if self.is_canvas:
@@ -50,13 +51,17 @@ class Model:
 
     def receive(self, name, works, lessons, stated_lessons):
         self.graded_lessons.update(lessons)
-        replaces_corrupt = stated_lessons or any(
-            work.outcome != "corrupt" and self.seen[name, it] and self.is_new((name, it), work)
+        is_resubmission = any(
+            work.outcome != "corrupt"
+            and (name, it) in self.received
+            and self.is_new((name, it), work)
             for it, work in works.items()
             if it in lessons
         )
         for lesson in lessons:
             key, work = (name, lesson), works.get(lesson)
+            self.received.add(key)
+            replaces_corrupt = is_resubmission or lesson in stated_lessons
             if replaces_corrupt and key in self.latest and self.latest[key].outcome == "corrupt":
                 self.latest[key] = self.counted.get(key)
                 if not self.latest[key]:
@@ -84,6 +89,7 @@ class Model:
                 for it in keys
                 if it not in self.set_scores
             )
+            is_waiting |= bool(self.counted.keys() & keys) and not self.received >= set(keys)
             if not is_waiting and points.keys() & keys:
                 marks[number] = round(sum(points.get(it, 0) for it in keys) / len(keys) * 10, 2)
         return marks if lessons else None
@@ -133,6 +139,7 @@ def change_score(random, model, sheet):
         change = [f"--withdraw-score={key[1]}a"]
     else:
         model.set_scores[key] = random.randint(1, 10) / 10
+        model.received.add(key)
         change = [f"--set-score={key[1]}a={model.set_scores[key]}", "--reason=Appeal"]
     assert app(["grade", f"--student={key[0]}", *change, *sheet]) == 0
 
@@ -188,6 +195,9 @@ def test_random_term_matches_a_model(seed, monkeypatch, capsys):
         if is_change or not (known or stated):
             known = model.assignments[assignment] = given
         lessons, names = given or known, [stated] if stated else list(download)
+        related = known or [
+            n for it in model.assignments.values() if {*it} & {*lessons} for n in it
+        ]
         reached, chance = names, random.random()
         if chance < 0.15:
             kill_and_finish(random, arguments)
@@ -204,7 +214,7 @@ def test_random_term_matches_a_model(seed, monkeypatch, capsys):
             ]
             assert app(["grade", *arguments]) == ("failed" in outcomes)
         for name in names:
-            model.receive(name, download[name], {*lessons, *known}, lessons if stated else ())
+            model.receive(name, download[name], {*lessons, *related}, lessons if stated else ())
         for name in reached:
             model.grade(name, download[name], lessons)
         marks = model.list_marks(assignment) if reached == names else None

@@ -174,6 +174,8 @@ def test_draft_gets_a_status(capsys, sheet):
         ("student,a\ns1,1.10\ns2,1.1\n", ["1.10", "1.1"], ["1.10", "1.1"]),
         ('student,a\ns1,"3,5"\ns2,4\n', ["3,5", "4"], ["3,5", 4]),
         ("student;a\ns1;1,333\ns2;2,0\n", ["1,333", "2,0"], [1.333, 2]),
+        ("student,a\ns1,2.50\ns2,1.333\nTotal points,3\n", ["2.50", "1.333"], [2.5, 1.333]),
+        ("student,a\nS1,50%\ns2,12.5%\n", ["50%", "12.5%"], [0.5, 0.125]),
         ("student,a\ns1,-7.50\ns2,0.25\n", ["-7.50", "0.25"], [-7.5, 0.25]),
         ("student,a\ns1,007\ns2,#N/A\n", ["007", "#N/A"], ["007", "#N/A"]),
         (f"student,a\ns1,{'1' * 16}\ns2,\x01\n", ["1" * 16, "\x01"], ["1" * 16, "?"]),
@@ -211,12 +213,13 @@ def test_workbook_keeps_its_types():
     ]
     workbook = save_workbook(notes=[["See the list."]], list=[*rows, [20271234567, "2", 1.1]])
     workbook["list"]["A4"].number_format, workbook["list"]["C5"].number_format = "000", "0.00"
+    workbook["list"]["D5"], workbook["list"]["D5"].number_format = 0.07, "0.0%"
     workbook.save("roster.xlsx")
     write({"007.zip": WORK})
     grade("class", "--roster=roster.xlsx")
     assert read_table("student", "team", "oral", "day") == [
         ("007", "1.10", "0.333333333333333", "2027-01-05"),
-        ("20271234567", "2", "1.10", ""),
+        ("20271234567", "2", "1.10", "7.0%"),
     ]
     assert [row[-3:-1] for row in load_workbook("grades.xlsx").active.values][1:] == [
         ("1.10", pytest.approx(1 / 3)),
@@ -324,6 +327,10 @@ def test_own_list_names_a_platforms_students(capsys):
         (
             GERMAN.replace("Gut", "Am 3.5.2027 um 10:00").replace("-;-;", "-;-;-"),
             "read in several ways",
+        ),
+        (
+            CANVAS.replace(" (778)", "").replace("2.50", "") + "Average,,,,1.5,,\n",
+            "must be a number",
         ),
         (MOODLE.replace("Maximum grade", "Scale"), "a maximum grade in points"),
     ],

@@ -64,6 +64,22 @@ def test_other_lessons_stop_the_run_until_the_assignment_is_changed(capsys):
     assert read_marks()[1002] == 10
 
 
+def test_lesson_in_which_a_student_was_never_graded_is_no_zero(capsys):
+    grade("class", *QUIZ)
+    write({"roeal_1004_8_a.zip": WORK}, "late")
+    grade("late", *QUIZ, "--lesson=00", "--change-lessons")
+    assert read_marks() == {1004: 6.67}
+    assert "#1002: the work was not graded in lesson 00" in capsys.readouterr().err
+
+
+def test_names_lessons_that_may_be_a_slip(capsys):
+    grade("class", ROSTER, "--assignment=777")
+    assert app(["grade", "class", *QUIZ]) == 0
+    messages = capsys.readouterr().err
+    assert "That is the whole course" in messages
+    assert "Assignment 777 has the same results in lesson b1" in messages
+
+
 def test_moodles_output_is_one_assignment(capsys):
     write({"roster.csv": MOODLE}, ".")
     write(moodle("Al Roe_72"), "moodle")
@@ -83,18 +99,20 @@ def test_only_a_run_for_the_class_defines_an_assignment(capsys, arguments, exit_
     grade("class", "--from=canvas")
     assert app(["grade", *arguments, *QUIZ]) == exit_code
     assert read_marks() is None
-    assert "a --lesson for each" in capsys.readouterr().err
+    assert "each of those lessons as --lesson" in capsys.readouterr().err
     grade("class", *QUIZ, "--lesson=00")
     assert read_marks()[1002] == 6.67
 
 
-def test_new_work_in_a_lesson_that_was_not_regraded_is_pending(capsys):
+@pytest.mark.parametrize("options", [QUIZ, ["--student=Roe, Al"]])
+def test_new_work_in_a_lesson_that_was_not_regraded_is_pending(options):
     grade("class", *QUIZ, "--lesson=00")
     write(
         {"roeal_1004_8_a.zip": WORK, f"roeal_1004_9_{START}": build_notebook(scores={"00a": 1})},
         "late",
     )
-    assert grade("late", *QUIZ)[-1] == ("roeal", "2", "00: pending")
+    grade("late", *options)
+    assert grade(*QUIZ)[-1] == ("roeal", "2", "00: pending")
     assert 1004 not in read_marks()
     assert app(["grade", "late", *QUIZ]) == 0
     assert read_marks()[1004] == 10
@@ -111,7 +129,7 @@ def test_interrupted_run_leaves_no_sheet_and_names_the_unreached(monkeypatch, ca
 
     assert grade("class", *QUIZ)[2] == ("oneiljosé", "1", "b1: newer work pending")
     assert read_marks() == {1002: 5, 1003: 10}
-    assert "#1001: the latest work has no result (pending)" in capsys.readouterr().err
+    assert "#1001: the latest work has no result (b1: pending)" in capsys.readouterr().err
     grade("late", *QUIZ)
     assert read_marks()[1001] == 10
 
@@ -135,7 +153,7 @@ def test_latest_work_without_a_result_gets_no_mark(capsys, work, cause, remedy):
     write({"oneiljosé_1001_9_a.zip": work}, "late")
     assert app(["grade", "late", *QUIZ]) == (cause == "failed")
     assert 1001 not in read_marks()
-    assert f"#1001: the latest work has no result ({cause})" in capsys.readouterr().err
+    assert f"#1001: the latest work has no result (b1: {cause})" in capsys.readouterr().err
     grade(*remedy, "--student=#1001", *QUIZ)
     assert read_marks()[1001] == 5
 
@@ -201,13 +219,23 @@ def test_stops_at_the_worksheet_of_another_assignment(capsys):
     assert "its own worksheet" in refuse(capsys, "second", ROSTER)
 
 
-def test_number_with_another_name_stores_and_uploads_nothing(capsys):
+def test_stops_at_another_classs_download_and_at_a_login(capsys):
+    grade("class", *QUIZ)
+    write({"other/x_7_8_a.zip": WORK, "other/y_8_9_a.zip": WORK, "mail/d.zip": WORK}, ".")
+    assert "lacks most of the students" in refuse(capsys, "other", *QUIZ)
+    assert "--student 'roeal #1004'" in refuse(capsys, "mail")
+
+
+@pytest.mark.parametrize("options", [QUIZ, ["--from=canvas", "--lesson=b1"]])
+def test_number_with_another_name_stores_and_uploads_nothing(capsys, options):
     grade("class", *QUIZ)
     write({"team_1001_8_a.zip": WORK, "roeal_1004_9_a.zip": HALF}, "late")
-    assert app(["grade", "late", *QUIZ]) == 1
-    assert read_table("student", "total")[2:] == [("oneiljosé", "1"), ("roeal", "1")]
-    assert read_marks() == {1002: 10, 1003: 10, 1004: 5}
+    assert app(["grade", "late", *options]) == 1
     assert "team_1001_8_a.zip: the roster has oneiljosé #1001" in capsys.readouterr().err
+    assert grade(*QUIZ)[2:] == [("oneiljosé", "1", "work under another name"), ("roeal", "1", "ok")]
+    assert read_marks() == {1002: 10, 1003: 10, 1004: 5}
+    grade("class", "--student=#1001", *QUIZ)
+    assert read_marks()[1001] == 5
 
 
 def test_result_under_another_name_is_not_uploaded():

@@ -222,7 +222,7 @@ def test_results_keep_their_history_and_take_an_appeal(monkeypatch, capsys):
     assert read_marks() == {1001: 10, 1002: 7.5}
     assert app(["grade", "first", sheet, "--lesson=00"]) == 0
     assert (
-        "00: kept the earlier result, because this work has been superseded"
+        "00: kept the earlier result, because later work has superseded this"
         in capsys.readouterr().err
     )
     assert read_table("00a", "status")[0] == ("1", "ok")

@@ -9,7 +9,8 @@ from kvcore.classroom.submissions import list_graded_lessons
 
 UNKNOWN_ASSIGNMENT = (
     "No sheet to upload was written, because the assignment's lessons are unknown. To get one, run "
-    "the grader with only this --roster, any --assignment and --output, and a --lesson for each."
+    "the grader with this --roster and each of those lessons as --lesson, without --student. It "
+    "needs no submissions."
 )
 
 
@@ -23,7 +24,7 @@ def settle_lessons(store: LockedStore, roster: Roster | None, options: GradingOp
         if options.change_lessons:
             raise GradingError("--change-lessons needs Canvas's or Moodle's sheet as --roster.")
         return []
-    lessons = store.read_lessons(roster.assignment)
+    lessons = store.read_assignments().get(roster.assignment, [])
     # The lessons of a run for one student say nothing about the classmates' marks.
     if options.change_lessons or not (lessons or options.student or options.forget):
         lessons = options.lessons or (list(list_graded_lessons()) if options.submissions else [])

@@ -34,6 +34,7 @@ class Gradebook:
     Attributes:
         assignment: The lessons that the platform's sheet totals, or [] if there are none.
         lessons: Those that this run grades.
+        related_lessons: These, and the others that a sheet totals with them.
         skipped: The students whose number has another name in the roster, each with that name.
         unreached: The students whose work this run has yet to record.
         edited_feedback: The files that someone edited while the grader was running.
@@ -46,6 +47,7 @@ class Gradebook:
         self.roster = roster
         self.assignment: list[str] = []
         self.lessons: list[str] = []
+        self.related_lessons: set[str] = set()
         self.skipped: dict[Student, str] = {}
         self.unreached: list[Student] = []
         self.edited_feedback: list[Path] = []
@@ -72,6 +74,10 @@ class Gradebook:
             self._admit(store, handins)  # again, because another grader may have run
             for handin, own in zip(handins, results, strict=True):
                 self._receive(store, handin.student, own)
+            if sheet := store.read_class_list().sheet:
+                misnamed = sheet.misnamed - {handin.student.number for handin in handins}
+                misnamed |= {student.number for student in self.skipped}
+                store.save_roster(replace(sheet, misnamed=misnamed))
             self._class_list = store.read_class_list()
             self.unreached = [handin.student for handin in handins]
             self._commit(store, notes)
@@ -103,11 +109,10 @@ class Gradebook:
             self._commit(store, notes + changes)
             for lesson, file in files.items():
                 if file:
-                    print_message(
-                        f"Updated {file}.", self._write_feedback(file, None, changed[lesson])
-                    )
+                    notes = self._write_feedback(file, None, changed[lesson])
+                    print_message(f"Updated {file}.", notes)
                 else:
-                    print_message(f"To show this in lesson {lesson}'s feedback, add --feedback.")
+                    print_message(f"There is no feedback on lesson {lesson}. See --feedback.")
 
     def _open(self, store: LockedStore) -> list[str]:
         """Bring in an earlier table, the roster and the assignment, and return notes on that."""
@@ -117,17 +122,16 @@ class Gradebook:
             store.mark_replaceable(self.files.csv.read_bytes())
         if roster:
             earlier = store.read_class_list()
-            if roster.source != NAMES and earlier.sheet:  # an export omits those who have left
-                self.roster = roster = replace(
-                    roster, sis_ids=earlier.sheet.sis_ids | roster.sis_ids
-                )
-            elif roster.source == NAMES and earlier.own_list:
+            if roster.source == NAMES and earlier.own_list:
                 lost = ", ".join(it for it in earlier.own_list.columns if it not in roster.columns)
                 notes += [f"This list replaces one with the columns {lost}."] if lost else []
-            store.save_roster(roster)
+            store.save_roster(roster.succeed(earlier.sheet))
         self.assignment = settle_lessons(store, roster, options)
         default = (self.assignment or list_graded_lessons()) if options.submissions else []
         self.lessons = options.lessons or [it for it in default if it in list_graded_lessons()]
+        assignments = [self.assignment] if self.assignment else store.read_assignments().values()
+        related = (lessons for lessons in assignments if set(lessons) & set(self.lessons))
+        self.related_lessons = set(self.lessons).union(*related)
         return notes
 
     def _admit(self, store: LockedStore, handins: list[Handin]) -> list[Handin]:
@@ -151,16 +155,17 @@ class Gradebook:
 
     def _receive(self, store: LockedStore, student: Student, own: dict[str, LessonResult]) -> None:
         store.save_student(student)
-        stored, is_stated = store.read_results(student), bool(self.options.student)
-        is_resubmission = is_stated or any(
+        stored = store.read_results(student)
+        is_resubmission = any(
             new.stage is GradingStage.PENDING and stored[lesson].is_followed_by(new)
             for lesson, new in own.items()
             if lesson in stored
         )
         for lesson, new in own.items():
             old = stored.get(lesson, NO_RESULT)
-            old = old.forget_unreadable(new) if is_resubmission else old
-            merged, _ = old.merge(new, is_stated=is_stated and lesson in self.lessons)
+            is_stated = bool(self.options.student) and lesson in self.lessons
+            old = old.forget_unreadable(new) if is_resubmission or is_stated else old
+            merged, _ = old.merge(new, is_stated=is_stated)
             store.save_result(student, lesson, merged)
 
     def _commit(self, store: LockedStore, notes: list[str]) -> None:
@@ -189,11 +194,11 @@ class Gradebook:
                     notes.append(f"{lesson}: kept the earlier result, because {reason}")
                 else:
                     notes += _describe_changes(old, new)
-                    if file := self._locate_feedback(student, lesson):
+                    file = self._locate_feedback(student, lesson) or self._find_feedback(old)
+                    if file and (self.options.feedback or not is_edited(file)):
                         files[lesson], merged = file, self._link_feedback(merged, file)
-                    elif (old.work, old.scores) != (new.work, new.scores):
-                        notes += self._describe_outdated_feedback(old)
-                        merged = self._link_feedback(merged, None)
+                    elif file and (old.work, old.scores) != (new.work, new.scores):
+                        notes.append(f"{file} is outdated, but stays, because it was edited.")
                 stored[lesson] = merged
                 store.save_result(student, lesson, merged)
             self._commit(store, [])
@@ -215,7 +220,8 @@ class Gradebook:
         notes = [f"Removed these results of {student.label}:"]
         for old in map(own.__getitem__, lessons):
             notes += [f"{key}: {score:g} -> none" for key, score in old.points.items()]
-            notes += self._describe_outdated_feedback(old)
+            if file := self._find_feedback(old):
+                notes.append(f"{file} is outdated, so delete it.")
         return notes
 
     def _locate_feedback(self, student: Student, lesson: str) -> Path | None:
@@ -232,10 +238,6 @@ class Gradebook:
         file = self.files.store.parent / os.fsdecode(result.feedback)
         return file if file.is_file() else None
 
-    def _describe_outdated_feedback(self, old: LessonResult) -> list[str]:
-        file = self._find_feedback(old)
-        return [f"{file} is outdated. Delete it, or grade with --feedback."] if file else []
-
     def _write_feedback(
         self, file: Path, cells: FeedbackCells | None, result: LessonResult
     ) -> list[str]:
@@ -248,7 +250,7 @@ class Gradebook:
 
 def _explain_refusal(lesson: str, new: LessonResult, kept: LessonResult) -> str:
     if new.work in kept.superseded or (new.work and 0 < new.version < kept.version):
-        return "this work has been superseded. To go back to it, grade it with --student."
+        return "later work has superseded this. If it should count, grade it with --student."
     return f"this run gave {format_status({lesson: new}, [lesson])!r}."
 
 

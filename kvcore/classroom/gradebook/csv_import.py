@@ -14,7 +14,12 @@ from kvcore.classroom.identity.students import (
     normalize_name,
 )
 from kvcore.classroom.messages import GradingError
-from kvcore.classroom.sheets.roster_files import EXERCISE_COLUMN, GENERATED_COLUMN, TABLE_HEADINGS
+from kvcore.classroom.sheets.roster_files import (
+    EXERCISE_COLUMN,
+    GENERATED_COLUMN,
+    SET_SCORES_COLUMN,
+    TABLE_HEADINGS,
+)
 from kvcore.classroom.sheets.spreadsheets import (
     drop_totals,
     fold_headings,
@@ -51,6 +56,8 @@ def import_grades(file: Path, store: LockedStore) -> list[str]:
     _check_damage(file, records, exercises)
 
     notes = ["A regrade replaces these scores. To keep one that you chose, use --set-score."]
+    if SET_SCORES_COLUMN in headings:
+        notes.append(f"The column {SET_SCORES_COLUMN} stays only there, so set those again.")
     if added := [it for it in headings if it and not GENERATED_COLUMN.fullmatch(it)]:
         notes.append(f"Your columns stay only there: {', '.join(added)}. See --roster.")
     notes += [f"Skipped the totals: {quote_row(row)}" for row in table.rows[len(body) :]]
@@ -102,7 +109,7 @@ def _build_result(lesson: str, scores: dict[str, float], status: str) -> LessonR
     problems = [
         problem
         for problem in status.split("; ")
-        if problem not in ("ok", "")
+        if problem not in ("ok", "") and not problem.endswith("'s sheet")
         if problem.startswith(f"{lesson}: ") or not _LESSON_PREFIX.match(problem)
     ]
     no_work = {f"{lesson}: missing", f"{lesson}: unedited", "absent"}

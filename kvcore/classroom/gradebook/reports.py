@@ -13,6 +13,7 @@ from kvcore.classroom.gradebook.upload import build_upload
 from kvcore.classroom.identity.rosters import ClassList
 from kvcore.classroom.messages import GradingError, print_message
 from kvcore.classroom.sheets.spreadsheets import format_csv, format_workbook
+from kvcore.classroom.submissions import list_graded_lessons
 
 
 def write_reports(book: Gradebook, *, is_finished: bool) -> None:
@@ -44,7 +45,7 @@ def write_reports(book: Gradebook, *, is_finished: bool) -> None:
 
 def _choose_rosters(store: LockedStore, book: Gradebook) -> ClassList:
     if book.roster:  # again, because another grader may have stored another assignment's
-        store.save_roster(book.roster)
+        store.save_roster(book.roster.succeed(store.read_class_list().sheet))
     class_list = store.read_class_list()
     others = {*class_list.students, *class_list.sheet_rows}
     if class_list.own_list and others and others.isdisjoint(class_list.own_rows):
@@ -76,9 +77,10 @@ def _write_upload(
 ) -> None:
     file, roster = book.files.upload, book.roster
     if roster and book.assignment:
-        sheet = build_upload(results, class_list, book.assignment, book.skipped)
+        sheet = build_upload(results, class_list, book.assignment)
         write_table(store, file, format_csv(sheet.rows))
         print_message(f"Upload {file.name} to {roster.source}. {sheet.summary}", sheet.notes)
+        _report_lessons(store.read_assignments(), roster.assignment, book.assignment)
     elif roster and roster.assignment:
         if not (book.options.student or book.options.forget):  # the sheet was the run's purpose
             raise GradingError(UNKNOWN_ASSIGNMENT)
@@ -86,3 +88,12 @@ def _write_upload(
     elif book.has_removed_upload or (book.options.changes_scores and class_list.sheet):
         removal = f"Removed {file.name}, whose marks may be outdated. " * book.has_removed_upload
         print_message(f"{removal}For a sheet to upload, pass the platform's sheet as --roster.")
+
+
+def _report_lessons(assignments: dict[str, list[str]], own: str, lessons: list[str]) -> None:
+    if lessons == list(list_graded_lessons()):
+        print_message("That is the whole course. For less, pass --change-lessons and --lesson.")
+    for other in sorted(assignments.keys() - {own}):
+        if shared := ", ".join(it for it in assignments[other] if it in lessons):
+            advice = "To keep their work apart, give each its own --output."
+            print_message(f"Assignment {other} has the same results in lesson {shared}. {advice}")

@@ -15,6 +15,7 @@ from kvcore.structs import FrozenStruct
 _UNGRADED = re.compile(r"\w+: (?:newer work )?(pending|failed|unreadable)")
 _FAILED = re.compile(r"(\w+: )?(kernel error.*|\w+ inconclusive)", re.DOTALL)
 _NO_WORK = re.compile(r"\w+: (missing|unedited|no answers)")
+_OTHER_WORK = re.compile(r"\w+: (unedited|unused).*", re.DOTALL)
 _UNREADABLE = re.compile(r"unreadable \(.*|too large", re.DOTALL)
 
 
@@ -111,10 +112,9 @@ class LessonResult(FrozenStruct):
         """Stop waiting for unreadable work, since `new` is from a submission that replaces it."""
         if self.latest.obstacle != "unreadable" or self.latest.work == new.work:
             return self
-        superseded = (*self.superseded, self.latest.work)
-        return replace(
-            self, superseded=superseded, newer=None, work=self.work if self.newer else ""
-        )
+        history = replace(self, superseded=(*self.superseded, self.latest.work), newer=None)
+        readable = [it for it in self.problems if not _UNREADABLE.fullmatch(it)]
+        return history if self.newer else replace(history, work="", problems=readable)
 
     def merge(self, new: "LessonResult", *, is_stated: bool) -> "tuple[LessonResult, bool]":
         """Return what to store after `new`, and whether its scores count.
@@ -126,9 +126,10 @@ class LessonResult(FrozenStruct):
         if not new.work:
             if self.stage <= GradingStage.NO_WORK and not self.latest.work:
                 return _count(new, self), True
-            is_unedited = any(it.endswith(": unedited") for it in new.problems)
-            is_news = is_unedited and self.stage is GradingStage.GRADED and not is_known_older
-            return replace(self, uncounted="unedited" if is_news else self.uncounted), False
+            signs = [match[1] for match in map(_OTHER_WORK.fullmatch, new.problems) if match]
+            if signs and self.stage is GradingStage.GRADED and not is_known_older:
+                return replace(self, uncounted=signs[-1]), False
+            return self, False
 
         if not (is_stated or self.is_followed_by(new) or new.work == self.latest.work):
             # While the latest work has no result, the table shows that of earlier work.
@@ -145,7 +146,7 @@ class LessonResult(FrozenStruct):
             superseded=tuple(sorted(earlier)),
             version=max(self.version, new.version),
             newer=None,
-            uncounted="",
+            uncounted=self.uncounted if is_known_older else "",
         )
         is_blank = any(it.endswith(": no answers") for it in new.problems)
         if new.stage >= self.stage and not (

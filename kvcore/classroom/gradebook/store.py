@@ -93,11 +93,10 @@ class LockedStore:
         values = (roster.source == NAMES, msgspec.json.encode(roster))
         self._connection.execute("REPLACE INTO rosters VALUES (?, ?)", values)
 
-    def read_lessons(self, assignment: str) -> list[str]:
-        """Return the lessons of a `Roster.assignment`, or an empty list if it is unknown."""
-        query = "SELECT lessons FROM assignments WHERE key = ?"
-        row = self._connection.execute(query, (assignment,)).fetchone()
-        return msgspec.json.decode(row[0], type=list[str]) if row else []
+    def read_assignments(self) -> dict[str, list[str]]:
+        """Return the lessons of each `Roster.assignment` that has been defined."""
+        rows = self._connection.execute("SELECT key, lessons FROM assignments")
+        return {key: msgspec.json.decode(lessons, type=list[str]) for key, lessons in rows}
 
     def save_lessons(self, assignment: str, lessons: list[str]) -> None:
         """Define or change an assignment."""

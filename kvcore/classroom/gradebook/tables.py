@@ -13,7 +13,7 @@ from kvcore.classroom.gradebook.results import (
 from kvcore.classroom.identity.rosters import ClassList, RosterRow
 from kvcore.classroom.identity.students import IMPORTED, NUMBER_COLUMN, Student, clean_id
 from kvcore.classroom.sheets.roster_files import SET_SCORES_COLUMN
-from kvcore.classroom.sheets.spreadsheets import Numeral, TableRow, parse_number
+from kvcore.classroom.sheets.spreadsheets import Numeral, TableRow, is_numeral
 
 _MAX_STATUS_CHARACTERS = 30_000  # a spreadsheet and the csv module both limit a cell's length
 
@@ -47,7 +47,8 @@ def build_table(
     for student in sorted(students, key=lambda it: (it.name.casefold(), it.key)):
         points = list_points(results.get(student, {}), exercises)
         row: list[str | float] = [clean_id(student.name), *points, round(sum(points), 3)]
-        row += [len(points), statuses.get(student, "absent")]
+        remarks = class_list.list_remarks(student) if student in class_list.sheet_rows else []
+        row += [len(points), statuses.get(student) or "; ".join(["absent", *remarks])]
         row += [cells.get(student, "") for cells in optional.values()]
         listed = class_list.own_rows.get(student)
         table.append([*row, *(_list_own_cells(listed) if listed else [""] * len(own_columns))])
@@ -56,7 +57,7 @@ def build_table(
 
 def _list_own_cells(row: RosterRow) -> list[str]:
     return [
-        cell if index in row.texts or parse_number(cell) is None else Numeral(cell)
+        Numeral(cell) if is_numeral(cell) and index not in row.texts else cell
         for index, cell in enumerate(row.cells)
     ]
 

@@ -10,7 +10,7 @@ from kvcore.classroom.gradebook.results import (
 )
 from kvcore.classroom.gradebook.tables import format_statuses, list_points
 from kvcore.classroom.identity.rosters import ClassList, Roster
-from kvcore.classroom.identity.students import CANVAS, Student
+from kvcore.classroom.identity.students import CANVAS
 from kvcore.classroom.messages import GradingError
 from kvcore.classroom.sheets.spreadsheets import TableRow, parse_number
 from kvcore.structs import FrozenStruct
@@ -31,13 +31,8 @@ class UploadSheet(FrozenStruct):
     notes: list[str]
 
 
-def build_upload(
-    results: ClassResults, class_list: ClassList, lessons: list[str], skipped: dict[Student, str]
-) -> UploadSheet:
+def build_upload(results: ClassResults, class_list: ClassList, lessons: list[str]) -> UploadSheet:
     """Return the platform's sheet with the total of an assignment's `lessons`.
-
-    Args:
-        skipped: The students of this run whose number has another name in the sheet.
 
     Raises:
         GradingError: The platform would record wrong marks.
@@ -45,9 +40,8 @@ def build_upload(
     roster, exercises = class_list.sheet, list_exercises(results, lessons)
     assert roster
     _check_assignment(roster, [it for it in lessons if it not in {key[:2] for key in exercises}])
-    counted = {it: [own[n] for n in lessons if n in own] for it, own in results.items()}
-    counted = {student: own for student, own in counted.items() if own}
-    misnamed = {it.number for it in (*skipped, *class_list.find_misnamed(counted))}
+    counted = {student: own for student, own in results.items() if own.keys() & lessons}
+    misnamed = roster.misnamed | {it.number for it in class_list.find_misnamed(counted)}
     statuses = format_statuses(results, class_list, lessons)
 
     rows: list[TableRow] = [roster.columns]
@@ -60,15 +54,16 @@ def build_upload(
             left_out[student] = "excused"
         elif student.number in misnamed:
             left_out[student] = "the submission and the roster have different names"
-        elif student in counted and (reason := _explain_omission(counted[student])):
+        elif student in counted and (reason := _explain_omission(counted[student], lessons)):
             left_out[student] = reason
         elif student in counted:
             share = sum(list_points(results[student], exercises)) / len(exercises)
             mark = min(round(share * roster.maximum, 2), roster.maximum)
-            rows.append([*cells, f"{mark:.15g}".replace(".", roster.decimal_mark)])
+            text = f"{mark:.15g}".replace(".", roster.decimal_mark)
+            rows.append([*cells, text])
             flagged += [student.label] if statuses[student] != "ok" else []
             if old and parse_number(old) != mark:
-                changed.append(f"{student.label} ({old} -> {mark:g})")
+                changed.append(f"{student.label} ({old} -> {text})")
 
     summary = (
         f"Students: {len(rows) - 1}. Lessons: {', '.join(lessons)}. "
@@ -91,14 +86,19 @@ def _check_assignment(roster: Roster, ungraded: list[str]) -> None:
         )
 
 
-def _explain_omission(own: list[LessonResult]) -> str:
+def _explain_omission(own: dict[str, LessonResult], lessons: list[str]) -> str:
     """Return why a student gets no mark, or "" if they get one."""
-    for result in own:
-        is_all_set = result.set_scores.keys() >= result.scores.keys()
-        if result.latest.obstacle and not is_all_set:
-            return f"the latest work has no result ({result.latest.obstacle})"
-    has_work = any(it.stage is GradingStage.GRADED or it.set_scores for it in own)
-    return "" if has_work else "no work in these lessons"
+    known = {lesson: own[lesson] for lesson in lessons if lesson in own}
+    for lesson, result in known.items():
+        if result.latest.obstacle and not result.set_scores.keys() >= result.scores.keys():
+            return (
+                f"the latest work has no result ({lesson}: {result.latest.obstacle}). Grade it, or "
+                "other work with --student, or set each score of that lesson"
+            )
+    if not any(result.stage is GradingStage.GRADED for result in known.values()):
+        return "" if any(it.set_scores for it in known.values()) else "no work in these lessons"
+    unread = ", ".join(lesson for lesson in lessons if lesson not in own)
+    return unread and f"the work was not graded in lesson {unread}. Grade it again"
 
 
 def _describe_import(roster: Roster) -> str:

@@ -18,7 +18,7 @@ from kvcore.classroom.identity.students import (
 from kvcore.classroom.messages import GradingError
 
 _ONE_ASSIGNMENT = "Moodle's numbers hold for one assignment, so each needs its own {}."
-_IF_NOBODY_MATCHES = {
+_IF_UNMATCHED = {
     NAMES: (
         f"Use the IDs in the table, or add its column {NUMBER_COLUMN}. Canvas's SIS IDs and logins "
         "match once its gradebook has been passed as --roster."
@@ -57,12 +57,12 @@ def check_identities(
     if roster and not cases:
         cases += _compare_with_roster(handins, known, roster, joined)
     if not is_stated:
-        cases += _compare_with_stored(handins, known)
+        cases += _compare_with_stored(handins, class_list)
     if platforms == [MOODLE] and (roster or not is_stated):
         cases += _find_other_assignment(handins, known, roster)
     if cases:
         raise GradingError("Nothing was graded, because these students are unclear:", cases)
-    misnamed = joined.find_misnamed(new) if roster and roster.source != NAMES else {}
+    misnamed = joined.find_misnamed(new)
     skipped = (handin for handin in handins if handin.student in misnamed)
     return {it.student: f"{it.entry}: {misnamed[it.student]}" for it in skipped}
 
@@ -89,11 +89,14 @@ def _compare_with_roster(
     handins: list[Handin], known: list[Student], roster: Roster, joined: ClassList
 ) -> Iterator[str]:
     rows = joined.own_rows if roster.source == NAMES else joined.sheet_rows
+    earlier, advice = {student.key for student in known}, _IF_UNMATCHED[roster.source]
+    unlisted = [handin for handin in handins if handin.student not in rows]
+    strangers = [handin for handin in unlisted if handin.student.key not in earlier]
     if joined.students and rows.keys().isdisjoint(joined.students):
-        advice = _IF_NOBODY_MATCHES[roster.source]
         yield f"The roster matches none of the students who have work. {advice}"
+    elif len(strangers) > max(1, len(handins) / 2):
+        yield f"The roster lacks most of the students in the download. {advice}"
 
-    earlier = {student.key for student in known}
     unmatched = {it.key for it in rows.keys() - joined.students}
     for student in known:
         shorter = Student(student.name.lstrip("0"))
@@ -101,19 +104,17 @@ def _compare_with_roster(
             yield f"{student.name}: the roster has {shorter.name}. Restore its leading zeros."
 
     similar = {fold_id(row.student.name.lstrip("0")): row.student for row in roster.rows}
-    is_same_assignment = roster.source == CANVAS or any(it.student in rows for it in handins)
-    for handin in (it for it in handins if it.student not in rows):
+    is_same_assignment = roster.source == CANVAS or len(unlisted) < len(handins)
+    for handin in unlisted:
         student = handin.student
         other = similar.get(fold_id(student.name.lstrip("0")))
         if student.number and roster.source != NAMES:
             # Otherwise, the student has left the course, or is inactive.
             if other and not is_same_assignment:
-                advice = _ONE_ASSIGNMENT.format("worksheet")
-                yield f"{handin.entry}: the roster has only {other.label}. {advice}"
+                yield f"{handin.entry}: the roster has {other.label} instead. {advice}"
         elif other and other.number:
-            advice = "Check the number, or grade it with --student."
-            yield f"{handin.entry}: the roster has only {other.label}. {advice}"
-        elif other and other.name == student.name:
+            yield f"{handin.entry}: if this is {other.label}, grade it with --student."
+        elif other and other.name.casefold() == student.name.casefold():
             yield f"{handin.entry}: namesakes need a column {NUMBER_COLUMN} in the roster."
         elif other:
             cause = "leading zeros, which spreadsheets drop" if other.name.isdigit() else "spelling"
@@ -122,7 +123,8 @@ def _compare_with_roster(
             yield f"{handin.entry}: not in the roster. Add the student, or move it out."
 
 
-def _compare_with_stored(handins: list[Handin], known: list[Student]) -> Iterator[str]:
+def _compare_with_stored(handins: list[Handin], class_list: ClassList) -> Iterator[str]:
+    known = class_list.students
     keys = {student.key for student in known}
     by_name = group_by(known, lambda student: fold_id(student.name))
     unnumbered = {fold_id(it.name): it for it in known if not it.number}
@@ -133,8 +135,9 @@ def _compare_with_stored(handins: list[Handin], known: list[Student]) -> Iterato
             continue
         other = unnumbered.get(fold_id(new.name)) or by_label.get(new.label.casefold())
         shorter = unnumbered.get(fold_id(new.name.lstrip("0")))
-        if not new.number and not other and fold_id(new.name) in by_name:
-            other = by_name[fold_id(new.name)][0]
+        if not new.number and not other:
+            namesakes = by_name.get(fold_id(new.name))
+            other = namesakes[0] if namesakes else class_list.find_by_sis_id(new.name)
         if other:
             same = f"grade it once with --student '{other.label if other.number else new.name}'"
             if other.source == NAMES and not new.number:
@@ -161,7 +164,7 @@ def _find_other_assignment(
     gone = {it.name: it for it in stored.values() if it.number not in current}
     namesakes = group_by(stored.values(), lambda student: student.name)
     advice = _ONE_ASSIGNMENT.format("--output")
-    advice += " If this is the same one, pass its worksheet as --roster."
+    advice += "" if listed else " If this is the same one, pass its worksheet as --roster."
     is_same_worksheet = bool(listed and stored.keys() & current.keys())
     for new in current.values():
         old = stored.get(new.number)

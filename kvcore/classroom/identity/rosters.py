@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from msgspec import field
+from msgspec.structs import replace
 
 from kvcore.classroom.identity.platform_names import ANONYMOUS_NAMES
 from kvcore.classroom.identity.students import (
@@ -45,6 +46,7 @@ class Roster(FrozenStruct):
         anonymous_name: What Moodle's worksheet calls every student in anonymous marking.
         assignment: Canvas's ID of the assignment, `MOODLE` for a worksheet, or "" for a list.
         sis_ids: Canvas's numbers, by the students' IDs and logins at the school, in lower case.
+        misnamed: The numbers whose last submission was skipped, because it had another name.
     """
 
     source: str
@@ -55,6 +57,13 @@ class Roster(FrozenStruct):
     anonymous_name: str = ""
     assignment: str = ""
     sis_ids: dict[str, str] = field(default_factory=dict)
+    misnamed: frozenset[str] = frozenset()
+
+    def succeed(self, earlier: "Roster | None") -> "Roster":
+        """Add what a platform's earlier sheet knew. A new export omits those who have left."""
+        if not earlier or self.source == NAMES:
+            return self
+        return replace(self, sis_ids=earlier.sis_ids | self.sis_ids, misnamed=earlier.misnamed)
 
     def is_anonymous(self, student: Student) -> bool:
         """Return whether Moodle hides this student's name."""
@@ -95,25 +104,32 @@ class ClassList:
         return rows
 
     def _assign_own_rows(self, own_list: Roster) -> dict[Student, RosterRow]:
-        by_name = group_by(self._everyone.values(), lambda student: student.name)
+        by_name = group_by(self._everyone.values(), lambda student: student.name.casefold())
         rows: dict[Student, RosterRow] = {}
         for row in own_list.rows:
             listed = row.student
             student = self._everyone.get(listed.key)
             if not student and not listed.number:
-                student = self._everyone.get(self._sis_ids.get(listed.name.casefold(), ""))
-                if not student and len(by_name.get(listed.name, ())) == 1:
-                    (student,) = by_name[listed.name]
+                student = self.find_by_sis_id(listed.name)
+                if not student and len(namesakes := by_name.get(listed.name.casefold(), [])) == 1:
+                    (student,) = namesakes
             # A second row for one student, as by their login and by their name, stays apart.
             rows[student if student and student not in rows else listed] = row
         return rows
 
+    def find_by_sis_id(self, text: str) -> Student | None:
+        """Return the student with this ID or login at the school."""
+        return self._everyone.get(self._sis_ids.get(text.casefold(), ""))
+
+    def is_called(self, student: Student, text: str) -> bool:
+        """Return whether `text` is the student's name, number, label or ID at the school."""
+        return student.is_called(text) or student == self.find_by_sis_id(text)
+
     def list_called(self, text: str) -> list[Student]:
-        """Return the students with this name, number, label or ID at the school."""
+        """Return the students whom `text` may mean."""
         if exact := self._everyone.get(Student(text).key):
             return [exact]
-        number = self._sis_ids.get(text.casefold())
-        return [it for it in self._everyone.values() if it.is_called(text) or it.number == number]
+        return [student for student in self._everyone.values() if self.is_called(student, text)]
 
     def find(self, text: str) -> Student | None:
         """Return the student whom the instructor means. Raise `GradingError` if it is unclear."""
@@ -127,7 +143,7 @@ class ClassList:
         """Return those whose number has another name in the sheet, each with that name.
 
         Raises:
-            GradingError: That holds for most. A group's number is one member's, or nobody's.
+            GradingError: That holds for most. A group has the number of one of its members.
         """
         listed = {it: self.sheet_rows[it].student for it in students if it in self.sheet_rows}
         misnamed = {
@@ -138,16 +154,17 @@ class ClassList:
         }
         if 2 * len(misnamed) > len(listed):
             raise GradingError(
-                "Most names differ from the roster's. Grade groups without --roster. If a name has "
-                "changed, download both files again.",
+                "Most names differ from the roster's. Grade groups without --roster, into their "
+                "own --output. If a name has changed, download both files again, and pass both.",
                 (f"{student.label}: {other}" for student, other in misnamed.items()),
             )
         return misnamed
 
     def list_remarks(self, student: Student) -> list[str]:
-        """Return what the platform's sheet adds to the status of a student who has results."""
+        """Return what the platform's sheet adds to a student's status."""
         if not self.sheet:
             return []
         if student not in self.sheet_rows:
             return [f"not in {self.sheet.source}'s sheet"]
-        return ["draft"] if self.sheet_rows[student].is_draft else []
+        remarks = ["draft"] if self.sheet_rows[student].is_draft else []
+        return remarks + ["work under another name"] * (student.number in self.sheet.misnamed)

@@ -1,6 +1,7 @@
 """Apply `--student`: find that student's work, and never take a classmate's for it."""
 
 import re
+from pathlib import Path, PurePosixPath
 
 from msgspec.structs import replace
 
@@ -9,6 +10,7 @@ from kvcore.classroom.identity.rosters import ClassList
 from kvcore.classroom.identity.students import IMPORTED, NAMES, Student, normalize_name
 from kvcore.classroom.messages import GradingError
 from kvcore.classroom.submissions import has_work, is_course_folder, list_files
+from kvcore.lab.work_archive.zip_members import ListedFile
 from kvcore.lessons import COURSE, EXAMPLES, EXTRAS, list_learner_files
 
 
@@ -21,10 +23,9 @@ def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handi
     called, path = class_list.list_called(wanted), download.path
 
     def is_theirs(entry: Student) -> bool:
-        is_alias = len(called) == 1 and called[0] in class_list.list_called(
-            entry.number or entry.name
-        )
-        return entry.is_called(wanted) or is_alias
+        name = entry.number or entry.name
+        is_alias = len(called) == 1 and class_list.is_called(called[0], name)
+        return is_alias or entry.is_called(wanted)
 
     files = list_files(path, download.excluded)
     for part in map(normalize_name, path.parts):  # students choose the inner names
@@ -34,17 +35,20 @@ def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handi
     if is_theirs(Student(get_id(files[0]))):
         return whole
 
-    level, passed = download.list_inner(files, is_root=True), []
-    # The name of a student's own repository may resemble a platform's.
-    if class_list.students or class_list.rosters or not is_course_folder(level):
-        names = {path.parent.name: path.parent.name, path.name: get_id(files[0])}
-        for part, plain in names.items():
-            name = download.parse(normalize_name(part))
-            passed.append(Handin(name.student if name else Student(plain), part, files))
-    while level and not is_course_folder(level):
+    level, passed = download.list_inner(files, is_root=True), download.split(files)
+    # A student's repository has no classmates, and its name may resemble a platform's.
+    if is_course_folder(level) and not (class_list.students or class_list.rosters):
+        return whole
+    for folder in {path.parent, *set(path.parents) - {Path.cwd(), *Path.cwd().parents}}:
+        passed += download.split([ListedFile(PurePosixPath(folder.name or "_", path.name), None)])
+    while level:
         entries = download.split(level)
         holders = [it for it in entries if it.student.source != NAMES or has_work(it.files)]
-        chosen = [it for it in holders or entries if is_theirs(it.student)]
+        passed += holders or entries
+        if is_course_folder(level):
+            break
+        chosen = [it for it in holders if is_theirs(it.student)]
+        chosen = chosen or [it for it in entries if is_theirs(it.student)]
         if len(chosen) == 1:
             return chosen[0]
         if chosen or _count_submissions(holders) > 1:
@@ -53,17 +57,24 @@ def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handi
                 f"rename it to {wanted} if it is all that student's:",
                 (f"'{it.student.label}' ({it.entry})" for it in chosen or holders),
             )
-        passed += holders or entries
         level = download.list_inner(holders[0].files if len(holders) == 1 else level)
+
     resolve_student(whole, wanted, class_list)  # a mistyped ID is the likelier cause
     for handin in passed:
-        entry = handin.student
-        if not is_theirs(entry) and (entry.source != NAMES or class_list.list_called(entry.name)):
+        if (owner := _find_owner(handin.student, class_list)) and not is_theirs(owner):
             raise GradingError(
                 f"{handin.entry} is named after another student than {wanted}. If the work is "
                 f"theirs all the same, copy it to a folder named {wanted}, and grade that folder."
             )
     return whole
+
+
+def _find_owner(entry: Student, class_list: ClassList) -> Student | None:
+    """Return whom an entry is named after, if that is a platform's student or a known one."""
+    if entry.source != NAMES or class_list.list_called(entry.name):
+        return entry
+    first_word = re.split(r"[ _(-]", entry.name)[0]  # as in `bob (1).zip`
+    return Student(first_word) if first_word and class_list.list_called(first_word) else None
 
 
 def _count_submissions(entries: list[Handin]) -> int:
@@ -93,8 +104,7 @@ def resolve_student(
             called.number or called.source != IMPORTED or called in class_list.own_rows
         )
         student = called if called and is_settled else Student(wanted)
-    if any(student.key == other.key for other in known):
-        return replace(handin, student=student), None
     # Calling a platform's student by a name, rather than by number, claims that name's row.
     same = [it for it in known if not it.number and it.may_be_spelled(wanted)]
-    return replace(handin, student=student), same[0] if same else None
+    is_known = any(student.key == other.key for other in known)
+    return replace(handin, student=student), same[0] if same and not is_known else None

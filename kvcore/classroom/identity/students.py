@@ -48,7 +48,9 @@ class Student(FrozenStruct):
     def is_called(self, text: str) -> bool:
         """Return whether `text` is the student's name, number or label, in any case."""
         names = (self.name, self.label, self.number, self.number[1:])
-        return text.casefold() in map(str.casefold, names)
+        # The platforms drop punctuation from the names in a download.
+        is_full_name = bool(self.number) and fold_name(text) == fold_name(self.name) != ""
+        return is_full_name or text.casefold() in map(str.casefold, names)
 
     def may_be_spelled(self, name: str) -> bool:
         """Return whether this is the ID, whose leading zeros an imported table may have lost."""

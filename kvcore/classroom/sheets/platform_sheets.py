@@ -67,7 +67,7 @@ def read_canvas(table: Spreadsheet, assignment: str | None) -> Roster:
             holders |= {
                 (cells[it].casefold(), student.number) for it in _SIS_HEADINGS if cells.get(it)
             }
-        elif mark[:1].isdigit():  # the other row without an ID has the posting policy
+        elif mark[:1].isdigit() and not rows:  # another row above has the posting policy
             maximum = maximum or mark
 
     place = f'{table.file}: The row "Points Possible" of "{title}"'

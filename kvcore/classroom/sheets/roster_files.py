@@ -108,7 +108,7 @@ def _check_ids(file: Path, roster: Roster) -> None:
     ]:
         advice = "Export it again, or format that column as text and restore them:"
         raise GradingError(f"A spreadsheet has changed IDs in {file}. {advice}", damaged)
-    groups = group_by(students, lambda student: student.key).values()
+    groups = group_by(students, lambda student: student.key.casefold()).values()
     if repeated := [group[0].label for group in groups if len(group) > 1]:
         advice = f"Namesakes on a platform need a column {NUMBER_COLUMN}."
         raise GradingError(f"{file} lists these students more than once. {advice}", repeated)

@@ -26,7 +26,7 @@ _MAX_DIGITS = 15  # a spreadsheet rounds a longer number
 _ADVICE = 'Save it as "CSV UTF-8" or as .xlsx.'
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]*)([.,][0-9]+)?")  # a leading zero marks an ID
 _TOTALS = re.compile(
-    r"(?i)(grand |class )?(totals?|sum|average|avg|mean|median"
+    r"(?i)(grand |class )?(totals?( \w+)?|(?-i:Sum|SUM|Mean)|average|avg|median"
     r"|summe|gesamt|ergebnis|mittelwert|durchschnitt|moyenne|promedio):?"
 )
 # A spreadsheet that expects another separator starts a cell after each of these too.
@@ -62,16 +62,12 @@ class Spreadsheet(FrozenStruct):
 
     def find_texts(self, column: list[str]) -> set[int]:
         """Return the indexes of the cells in a column that only resemble a number."""
-        numbers = {
-            i: cell for i, cell in enumerate(column) if parse_number(cell.strip()) is not None
-        }
+        numbers = {i: cell for i, cell in enumerate(column) if is_numeral(cell.strip())}
         if not self.separator:
             return {i for i, cell in numbers.items() if not isinstance(cell, Numeral)}
         # Beside `1.1`, `1.10` is a label. Only spreadsheets with decimal commas write semicolons.
-        decimals = {it for cell in numbers.values() for it in re.findall(r"[.,](\d+)", cell)}
-        has_labels = len(set(map(len, decimals))) > 1 and any(
-            it[1:].endswith("0") for it in decimals
-        )
+        spellings = {cell.strip() for cell in numbers.values() if re.search(r"[.,]\d+\s*$", cell)}
+        has_labels = len(set(map(parse_number, spellings))) < len(spellings)
         return {
             i
             for i, cell in numbers.items()
@@ -176,14 +172,16 @@ def _spell_cell(cell: Any) -> str:
         return str(cell.value).removesuffix(" 00:00:00")
     if cell.data_type != "n":
         return str(cell.value)
-    text = f"{cell.value:.{_MAX_DIGITS}G}"
+    pattern = cell.number_format or ""
+    percent = "%" if pattern.endswith("%") else ""
+    text = f"{cell.value * (100 if percent else 1):.{_MAX_DIGITS}G}"
     if "E+" in text:
         return text
     whole, _, decimals = f"{Decimal(text):f}".partition(".")
     # Formats such as 0000 and 0.00 show an ID's leading zeros, and a team such as 1.10.
-    if zeros := re.fullmatch(r"(0+)\.?(0*)", cell.number_format or ""):
+    if zeros := re.fullmatch(r"[#,]*(0+)\.?(0*)%?", pattern):
         whole, decimals = whole.zfill(len(zeros[1])), decimals.ljust(len(zeros[2]), "0")
-    return Numeral(f"{whole}.{decimals}" if decimals else whole)
+    return Numeral(f"{whole}.{decimals}".removesuffix(".") + percent)
 
 
 def _drop_empty(rows: Iterable[list[str]]) -> _Rows:
@@ -221,6 +219,11 @@ def parse_number(text: str) -> float | None:
     return float(text.replace(",", "."))
 
 
+def is_numeral(text: str) -> bool:
+    """Return whether a cell can be read as a number or a percentage."""
+    return parse_number(text.removesuffix("%")) is not None
+
+
 def is_reformatted_id(text: str) -> bool:
     """Return whether a spreadsheet has turned an ID into a float or an error."""
     return bool(re.fullmatch(r"\d([.,]\d+)?E\+\d+|\d+[.,]0+|#[A-Z/0]+[?!]|#N/A|Err:\d+", text))
@@ -236,7 +239,7 @@ def format_csv(rows: Iterable[TableRow]) -> bytes:
 def _format_cell(value: str | float) -> str:
     if not isinstance(value, str):
         return f"{value:.{_MAX_DIGITS}g}"
-    return value if _NUMBER.fullmatch(value) else _FORMULA_START.sub(r"\1'", value)
+    return value if is_numeral(value) else _FORMULA_START.sub(r"\1'", value)
 
 
 def format_workbook(rows: Sequence[TableRow]) -> bytes:
@@ -254,7 +257,8 @@ def format_workbook(rows: Sequence[TableRow]) -> bytes:
         for y, value in enumerate(column, 1):
             if isinstance(value, Numeral):
                 digits = re.sub(r"^-?\d+", "0", value).replace(",", ".")
-                sheet.cell(y, x, parse_number(value)).number_format = re.sub(r"\d", "0", digits)
+                number = float(value.replace(",", ".").replace("%", "e-2"))
+                sheet.cell(y, x, number).number_format = re.sub(r"\d", "0", digits)
             elif not isinstance(value, str):
                 sheet.cell(y, x, value)
             elif value:
