@@ -105,11 +105,12 @@ def _grade_submissions(path: Path, book: Gradebook, stack: ExitStack) -> list[st
     advice = "If the name has changed, download both files again, and pass both."
     faults = [f"{difference}. {advice}" for difference in book.skipped.values()]
     advice = "Grade it again, on a slow machine with KVCOURSE_TIMEOUT_FACTOR=5."
+    graded = [work for work in works if work.student not in book.skipped]
     try:
         # Unlike an executor, this pool doesn't delay Ctrl-C. Each job's watchdog then cleans up.
         with ThreadPool(options.jobs) as pool:
             grade = partial(_grade_work, lessons=book.lessons, options=options, run=run)
-            for student, results, feedback in pool.imap_unordered(grade, works):
+            for student, results, feedback in pool.imap_unordered(grade, graded):
                 book.record(student, results, feedback)
                 keys = (key for key, it in results.items() if it.stage is GradingStage.FAILED)
                 faults += [f"{student.label}: the grader failed in {it}. {advice}" for it in keys]

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvcore.classroom.identity.platform_names import parse_canvas_name, parse_moodle_name
+from kvcore.lessons import find_lesson
 from tests.support import fake_grader
 from tests.support.fake_grader import (
     HALF,
@@ -210,6 +211,9 @@ def test_student_option_never_takes_a_classmates_work(capsys, path, files, cause
         ("late", ["work.zip", "notes.txt"]),
         ("late", ["mail/work.zip"]),
         ("late", ["ada_final.zip"]),
+        ("late", [NAME, "ada.pdf", "ada.py", f"{NAME}.bak"]),
+        ("late", [".handout", NAME, "Screenshot_20270108_101500_x.png"]),
+        ("late/bob-later/work.zip", ["bob-later/work.zip"]),
         ("late", ["ada/work.zip", "bob/work.zip"]),
         ("late", [NAME, "index.ipynb", "extras/a.ipynb"]),
         ("late", [".handout", NAME, "draft.ipynb", "mine/a.ipynb"]),
@@ -221,6 +225,15 @@ def test_student_option_takes_the_only_submission_or_the_students_own(path, file
     write({name: SOLVED if name.endswith("ipynb") else WORK for name in files}, "late")
     grade()
     assert [row[:2] for row in grade(path, "--student=ada")] == [("ada", "2"), ("bob", "1")]
+
+
+def test_entry_belongs_to_the_longest_name_that_it_starts_with(capsys):
+    write(moodle("Ann_13", "Ann Li_14", work=HALF))
+    lessons = {NAME: SOLVED, find_lesson("13").name: SOLVED}
+    write({"Ann Li (1).zip": pack(lessons)}, "mail")
+    grade()
+    assert "named after another student" in refuse(capsys, "mail", "--student=Ann")
+    assert [row[:2] for row in grade("mail", "--student=#14")] == [("Ann", "1"), ("Ann Li", "2")]
 
 
 def test_students_unreadable_entry_is_theirs():

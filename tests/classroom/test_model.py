@@ -60,6 +60,8 @@ class Model:
         )
         for lesson in lessons:
             key, work = (name, lesson), works.get(lesson)
+            if stated_lessons and lesson not in stated_lessons and not work:
+                continue
             self.received.add(key)
             replaces_corrupt = is_resubmission or lesson in stated_lessons
             if replaces_corrupt and key in self.latest and self.latest[key].outcome == "corrupt":

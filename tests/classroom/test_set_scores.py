@@ -79,6 +79,14 @@ def test_copy_of_the_folder_updates_its_own_feedback(tmp_path_factory, monkeypat
     )
 
 
+def test_other_output_leaves_the_feedback_alone():
+    before = FEEDBACK.read_bytes()
+    shutil.copy("grades.sqlite", "trial.sqlite")
+    grade("late", "--output=trial.csv")
+    grade(*APPEAL, "--output=trial.csv")
+    assert FEEDBACK.read_bytes() == before
+
+
 def test_edited_feedback_stops_the_change(capsys):
     write({FEEDBACK: FEEDBACK.read_bytes().replace(b"No answer", b"Sorry, no answer")}, ".")
     assert "someone has edited" in refuse(capsys, *APPEAL)

@@ -69,7 +69,10 @@ def test_lesson_in_which_a_student_was_never_graded_is_no_zero(capsys):
     write({"roeal_1004_8_a.zip": WORK}, "late")
     grade("late", *QUIZ, "--lesson=00", "--change-lessons")
     assert read_marks() == {1004: 6.67}
-    assert "#1002: the work was not graded in lesson 00" in capsys.readouterr().err
+    assert "#1002: they were never graded in lesson 00" in capsys.readouterr().err
+    write({"mail.zip": WORK}, ".")
+    grade("mail.zip", "--student=#1002", *QUIZ)
+    assert read_marks() == {1004: 6.67}
 
 
 def test_names_lessons_that_may_be_a_slip(capsys):
@@ -232,10 +235,31 @@ def test_number_with_another_name_stores_and_uploads_nothing(capsys, options):
     write({"team_1001_8_a.zip": WORK, "roeal_1004_9_a.zip": HALF}, "late")
     assert app(["grade", "late", *options]) == 1
     assert "team_1001_8_a.zip: the roster has oneiljosé #1001" in capsys.readouterr().err
-    assert grade(*QUIZ)[2:] == [("oneiljosé", "1", "work under another name"), ("roeal", "1", "ok")]
+    rows = grade("class", *QUIZ)
+    assert rows[2:] == [("oneiljosé", "1", "b1: newer work pending"), ("roeal", "1", "ok")]
     assert read_marks() == {1002: 10, 1003: 10, 1004: 5}
     grade("class", "--student=#1001", *QUIZ)
     assert read_marks()[1001] == 5
+
+
+def test_student_whose_name_has_changed_can_still_be_graded():
+    grade("class", *QUIZ)
+    write({"roster.csv": CANVAS.replace("O'Neil", "Kim"), "mail.zip": WORK}, ".")
+    grade(*QUIZ)
+    assert 1001 not in read_marks()
+    assert ("oneiljosé", "1", "ok") in grade("class", "--student=#1001")
+    assert ("kimjosé", "2", "ok") in grade("mail.zip", "--student=Kim, José", *QUIZ)
+    assert app(["grade", "class", *QUIZ]) == 1
+    grade(*QUIZ)
+    assert read_marks()[1001] == 10
+
+
+def test_moodle_may_reveal_the_names_after_an_anonymous_worksheet():
+    write({"roster.csv": MOODLE.replace("Full name", "Other")}, ".")
+    write(moodle("Participant_71", "Participant_72", work=HALF), "hidden")
+    write(moodle("Jo_71", "Al_72"), "revealed")
+    grade("hidden", ROSTER)
+    assert grade("revealed") == [("Al", "2", "ok"), ("Jo", "2", "ok")]
 
 
 def test_result_under_another_name_is_not_uploaded():

@@ -9,8 +9,8 @@ from kvcore.classroom.submissions import list_graded_lessons
 
 UNKNOWN_ASSIGNMENT = (
     "No sheet to upload was written, because the assignment's lessons are unknown. To get one, run "
-    "the grader with this --roster and each of those lessons as --lesson, without --student. It "
-    "needs no submissions."
+    "the grader without --student, and with each of those lessons as --lesson. Keep --roster, and "
+    "any --assignment and --output. It needs no submissions."
 )
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from kvcore.atomic_files import choose_backup_path, write_atomically
 from kvcore.classroom.gradebook.assignments import settle_lessons
 from kvcore.classroom.gradebook.csv_import import import_grades
-from kvcore.classroom.gradebook.feedback import FeedbackCells, is_edited, write_feedback
+from kvcore.classroom.gradebook.feedback import FeedbackCells, is_edited, is_from, write_feedback
 from kvcore.classroom.gradebook.outputs import EDITED, GradeFiles, list_edited, remove_table
 from kvcore.classroom.gradebook.results import NO_RESULT, GradingStage, LessonResult
 from kvcore.classroom.gradebook.set_scores import change_scores
@@ -55,7 +55,7 @@ class Gradebook:
         self._class_list = ClassList([], [])
 
     def list_handins(self, download: Download) -> list[Handin]:
-        """Check everything that could stop the run, change nothing, and return the work to grade.
+        """Check everything that could stop the run, change nothing, and return the submissions.
 
         Raises:
             GradingError: A student or the assignment is unclear, or a file was edited.
@@ -72,14 +72,14 @@ class Gradebook:
         with lock_store(self.files.store) as store:
             notes = self._open(store)
             self._admit(store, handins)  # again, because another grader may have run
+            known = {student.key: student for student in store.read_class_list().students}
             for handin, own in zip(handins, results, strict=True):
-                self._receive(store, handin.student, own)
-            if sheet := store.read_class_list().sheet:
-                misnamed = sheet.misnamed - {handin.student.number for handin in handins}
-                misnamed |= {student.number for student in self.skipped}
-                store.save_roster(replace(sheet, misnamed=misnamed))
+                if handin.student not in self.skipped:
+                    self.unreached.append(handin.student)
+                    self._receive(store, handin.student, own)
+                elif handin.student.key in known:  # if it is theirs, their mark is outdated
+                    self._receive(store, known[handin.student.key], own)
             self._class_list = store.read_class_list()
-            self.unreached = [handin.student for handin in handins]
             self._commit(store, notes)
 
     def edit(self) -> None:
@@ -141,10 +141,9 @@ class Gradebook:
             handins = [handin]
             if former:
                 store.save_student(handin.student, former)
-        self.skipped |= check_identities(
+        self.skipped = check_identities(
             handins, store.read_class_list(), self.roster, is_stated=bool(wanted)
         )
-        handins = [handin for handin in handins if handin.student not in self.skipped]
 
         files = self.files
         feedback = (self._locate_feedback(it.student, n) for it in handins for n in self.lessons)
@@ -162,6 +161,8 @@ class Gradebook:
             if lesson in stored
         )
         for lesson, new in own.items():
+            if self.options.student and lesson not in self.lessons and not new.work:
+                continue  # mailed work need not repeat the other lessons
             old = stored.get(lesson, NO_RESULT)
             is_stated = bool(self.options.student) and lesson in self.lessons
             old = old.forget_unreadable(new) if is_resubmission or is_stated else old
@@ -236,14 +237,14 @@ class Gradebook:
 
     def _find_feedback(self, result: LessonResult) -> Path | None:
         file = self.files.store.parent / os.fsdecode(result.feedback)
-        return file if file.is_file() else None
+        return file if file.is_file() and is_from(file, self.files.store) else None
 
     def _write_feedback(
         self, file: Path, cells: FeedbackCells | None, result: LessonResult
     ) -> list[str]:
         if is_edited(file):
             self.edited_feedback.append(file)
-        elif backup := write_feedback(file, cells, result):
+        elif backup := write_feedback(file, cells, result, self.files.store):
             return [f"The earlier release's feedback is now {backup}"]
         return []
 

@@ -20,6 +20,7 @@ FeedbackCells: TypeAlias = list[Any]
 _MAX_CELLS = 200
 _SET_SCORES = "## Scores that your instructor set"
 _STAMP = "kvcore_cells_hash"  # in the metadata, so that a notebook shows whether it was edited
+_STORE = "kvcore_results"  # in the metadata too
 # Other statuses, such as a suspicion, are for the instructor alone.
 _EXPLANATIONS = {
     "missing": "Your submission has no readable notebook for this lesson.",
@@ -96,20 +97,29 @@ def is_edited(file: Path) -> bool:
     return metadata != {} and (metadata or {}).get(_STAMP) != hash_content(file.read_bytes())
 
 
-def write_feedback(file: Path, cells: FeedbackCells | None, result: LessonResult) -> Path | None:
+def is_from(file: Path, store: Path) -> bool:
+    """Return whether a feedback file shows this store's results, and not another output's."""
+    return (_read_metadata(file) or {}).get(_STORE, store.name) == store.name
+
+
+def write_feedback(
+    file: Path, cells: FeedbackCells | None, result: LessonResult, store: Path
+) -> Path | None:
     """Write a feedback notebook for its owner only, and return the path of a backup, if any.
 
     Without `cells`, only the scores in the file change.
     """
     # Feedback from an earlier release has no stamp, so it may hold edits made outside Jupyter.
     is_unstamped = file.exists() and _read_metadata(file) == {}
-    if cells is None and file.exists() and not is_unstamped:
+    if cells is None and file.exists() and not is_unstamped and is_from(file, store):
         cells = nbformat.v4.reads(file.read_bytes()).cells
     cells = _fill_in_scores(cells or [_build_summary(file.name, [])], result)
     for index, cell in enumerate(cells):
         cell.id = str(index)  # so that the same result gives the same file
     stamp = hash_content(json.dumps({"cells": cells}).encode())
-    content = nbformat.writes(new_notebook(cells=cells, metadata={_STAMP: stamp})).encode()
+    content = nbformat.writes(
+        new_notebook(cells=cells, metadata={_STAMP: stamp, _STORE: store.name})
+    ).encode()
     for folder in (file.parent.parent, file.parent):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     return write_atomically(file, content, back_up=is_unstamped, mode=OWNER_ONLY)

@@ -77,7 +77,7 @@ def _write_upload(
 ) -> None:
     file, roster = book.files.upload, book.roster
     if roster and book.assignment:
-        sheet = build_upload(results, class_list, book.assignment)
+        sheet = build_upload(results, class_list, book.assignment, book.skipped)
         write_table(store, file, format_csv(sheet.rows))
         print_message(f"Upload {file.name} to {roster.source}. {sheet.summary}", sheet.notes)
         _report_lessons(store.read_assignments(), roster.assignment, book.assignment)

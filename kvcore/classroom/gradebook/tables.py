@@ -47,8 +47,7 @@ def build_table(
     for student in sorted(students, key=lambda it: (it.name.casefold(), it.key)):
         points = list_points(results.get(student, {}), exercises)
         row: list[str | float] = [clean_id(student.name), *points, round(sum(points), 3)]
-        remarks = class_list.list_remarks(student) if student in class_list.sheet_rows else []
-        row += [len(points), statuses.get(student) or "; ".join(["absent", *remarks])]
+        row += [len(points), statuses.get(student, "absent")]
         row += [cells.get(student, "") for cells in optional.values()]
         listed = class_list.own_rows.get(student)
         table.append([*row, *(_list_own_cells(listed) if listed else [""] * len(own_columns))])

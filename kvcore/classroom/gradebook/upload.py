@@ -1,6 +1,7 @@
 """Build the sheet that a platform imports: one mark per student, for one assignment."""
 
 import re
+from collections.abc import Iterable
 
 from kvcore.classroom.gradebook.results import (
     ClassResults,
@@ -10,7 +11,7 @@ from kvcore.classroom.gradebook.results import (
 )
 from kvcore.classroom.gradebook.tables import format_statuses, list_points
 from kvcore.classroom.identity.rosters import ClassList, Roster
-from kvcore.classroom.identity.students import CANVAS
+from kvcore.classroom.identity.students import CANVAS, Student
 from kvcore.classroom.messages import GradingError
 from kvcore.classroom.sheets.spreadsheets import TableRow, parse_number
 from kvcore.structs import FrozenStruct
@@ -31,8 +32,13 @@ class UploadSheet(FrozenStruct):
     notes: list[str]
 
 
-def build_upload(results: ClassResults, class_list: ClassList, lessons: list[str]) -> UploadSheet:
+def build_upload(
+    results: ClassResults, class_list: ClassList, lessons: list[str], skipped: Iterable[Student]
+) -> UploadSheet:
     """Return the platform's sheet with the total of an assignment's `lessons`.
+
+    Args:
+        skipped: The students of this run whose number has another name in the sheet.
 
     Raises:
         GradingError: The platform would record wrong marks.
@@ -41,7 +47,7 @@ def build_upload(results: ClassResults, class_list: ClassList, lessons: list[str
     assert roster
     _check_assignment(roster, [it for it in lessons if it not in {key[:2] for key in exercises}])
     counted = {student: own for student, own in results.items() if own.keys() & lessons}
-    misnamed = roster.misnamed | {it.number for it in class_list.find_misnamed(counted)}
+    misnamed = {it.number for it in (*skipped, *class_list.find_misnamed(counted))}
     statuses = format_statuses(results, class_list, lessons)
 
     rows: list[TableRow] = [roster.columns]
@@ -98,7 +104,8 @@ def _explain_omission(own: dict[str, LessonResult], lessons: list[str]) -> str:
     if not any(result.stage is GradingStage.GRADED for result in known.values()):
         return "" if any(it.set_scores for it in known.values()) else "no work in these lessons"
     unread = ", ".join(lesson for lesson in lessons if lesson not in own)
-    return unread and f"the work was not graded in lesson {unread}. Grade it again"
+    advice = "Grade one of their submissions in that lesson, or set its scores"
+    return unread and f"they were never graded in lesson {unread}. {advice}"
 
 
 def _describe_import(roster: Roster) -> str:

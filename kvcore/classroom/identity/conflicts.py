@@ -62,7 +62,10 @@ def check_identities(
         cases += _find_other_assignment(handins, known, roster)
     if cases:
         raise GradingError("Nothing was graded, because these students are unclear:", cases)
-    misnamed = joined.find_misnamed(new)
+    # A stored sheet may be older or newer than the download, so the stored name will do too.
+    earlier = {} if roster else {it: class_list.get_student(it.key) for it in new}
+    settled = {it for it, old in earlier.items() if old and class_list.fits_name(old, it)}
+    misnamed = joined.find_misnamed(new, settled)
     skipped = (handin for handin in handins if handin.student in misnamed)
     return {it.student: f"{it.entry}: {misnamed[it.student]}" for it in skipped}
 

@@ -1,6 +1,6 @@
 """The rosters of a class, and which student each of their rows means."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from msgspec import field
 from msgspec.structs import replace
@@ -46,7 +46,6 @@ class Roster(FrozenStruct):
         anonymous_name: What Moodle's worksheet calls every student in anonymous marking.
         assignment: Canvas's ID of the assignment, `MOODLE` for a worksheet, or "" for a list.
         sis_ids: Canvas's numbers, by the students' IDs and logins at the school, in lower case.
-        misnamed: The numbers whose last submission was skipped, because it had another name.
     """
 
     source: str
@@ -57,13 +56,12 @@ class Roster(FrozenStruct):
     anonymous_name: str = ""
     assignment: str = ""
     sis_ids: dict[str, str] = field(default_factory=dict)
-    misnamed: frozenset[str] = frozenset()
 
     def succeed(self, earlier: "Roster | None") -> "Roster":
-        """Add what a platform's earlier sheet knew. A new export omits those who have left."""
+        """Add the IDs in a platform's earlier sheet. A new export omits those who have left."""
         if not earlier or self.source == NAMES:
             return self
-        return replace(self, sis_ids=earlier.sis_ids | self.sis_ids, misnamed=earlier.misnamed)
+        return replace(self, sis_ids=earlier.sis_ids | self.sis_ids)
 
     def is_anonymous(self, student: Student) -> bool:
         """Return whether Moodle hides this student's name."""
@@ -123,7 +121,23 @@ class ClassList:
 
     def is_called(self, student: Student, text: str) -> bool:
         """Return whether `text` is the student's name, number, label or ID at the school."""
-        return student.is_called(text) or student == self.find_by_sis_id(text)
+        row = self.sheet_rows.get(student)  # it may have a newer name
+        names = [student, row.student] if row else [student]
+        return any(it.is_called(text) for it in names) or student == self.find_by_sis_id(text)
+
+    def get_student(self, key: str) -> Student | None:
+        """Return the student with this `Student.key`."""
+        return self._everyone.get(key)
+
+    def fits_name(self, student: Student, other: Student) -> bool:
+        """Return whether `student`, unless they are anonymous, has the name of `other`."""
+        is_anonymous = bool(self.sheet and self.sheet.is_anonymous(student))
+        return is_anonymous or is_same_name(student.name, other.name)
+
+    def update_name(self, student: Student) -> Student:
+        """Return the student under the name that the sheet has for them."""
+        row = self.sheet_rows.get(student)
+        return row.student if row and not self.fits_name(student, row.student) else student
 
     def list_called(self, text: str) -> list[Student]:
         """Return the students whom `text` may mean."""
@@ -139,8 +153,10 @@ class ClassList:
             raise GradingError(f"Several students are called {text}. Pass one of these:", labels)
         return called[0] if called else None
 
-    def find_misnamed(self, students: Iterable[Student]) -> dict[Student, str]:
-        """Return those whose number has another name in the sheet, each with that name.
+    def find_misnamed(
+        self, students: Iterable[Student], settled: Container[Student] = ()
+    ) -> dict[Student, str]:
+        """Return those whose number has another name in the sheet, apart from the `settled`.
 
         Raises:
             GradingError: That holds for most. A group has the number of one of its members.
@@ -149,8 +165,7 @@ class ClassList:
         misnamed = {
             student: f"the roster has {other.label}"
             for student, other in listed.items()
-            if not is_same_name(student.name, other.name)
-            and not (self.sheet and self.sheet.is_anonymous(student))
+            if student not in settled and not self.fits_name(student, other)
         }
         if 2 * len(misnamed) > len(listed):
             raise GradingError(
@@ -161,10 +176,9 @@ class ClassList:
         return misnamed
 
     def list_remarks(self, student: Student) -> list[str]:
-        """Return what the platform's sheet adds to a student's status."""
+        """Return what the platform's sheet adds to the status of a student who has results."""
         if not self.sheet:
             return []
         if student not in self.sheet_rows:
             return [f"not in {self.sheet.source}'s sheet"]
-        remarks = ["draft"] if self.sheet_rows[student].is_draft else []
-        return remarks + ["work under another name"] * (student.number in self.sheet.misnamed)
+        return ["draft"] if self.sheet_rows[student].is_draft else []

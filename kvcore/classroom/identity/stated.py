@@ -1,7 +1,10 @@
 """Apply `--student`: find that student's work, and never take a classmate's for it."""
 
 import re
-from pathlib import Path, PurePosixPath
+from collections.abc import Iterator
+from functools import cache
+from itertools import filterfalse
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -10,7 +13,6 @@ from kvcore.classroom.identity.rosters import ClassList
 from kvcore.classroom.identity.students import IMPORTED, NAMES, Student, normalize_name
 from kvcore.classroom.messages import GradingError
 from kvcore.classroom.submissions import has_work, is_course_folder, list_files
-from kvcore.lab.work_archive.zip_members import ListedFile
 from kvcore.lessons import COURSE, EXAMPLES, EXTRAS, list_learner_files
 
 
@@ -35,52 +37,68 @@ def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handi
     if is_theirs(Student(get_id(files[0]))):
         return whole
 
-    level, passed = download.list_inner(files, is_root=True), download.split(files)
+    level = download.list_inner(files, is_root=True)
     # A student's repository has no classmates, and its name may resemble a platform's.
     if is_course_folder(level) and not (class_list.students or class_list.rosters):
         return whole
-    for folder in {path.parent, *set(path.parents) - {Path.cwd(), *Path.cwd().parents}}:
-        passed += download.split([ListedFile(PurePosixPath(folder.name or "_", path.name), None)])
-    while level:
+    passed = download.split(files)
+    while level and not is_course_folder(level):
         entries = download.split(level)
         holders = [it for it in entries if it.student.source != NAMES or has_work(it.files)]
-        passed += holders or entries
-        if is_course_folder(level):
-            break
+        folders = [it for it in entries if len(it.files[0].path.parts) > 1]
         chosen = [it for it in holders if is_theirs(it.student)]
-        chosen = chosen or [it for it in entries if is_theirs(it.student)]
+        chosen = chosen or [it for it in folders if is_theirs(it.student)]
         if len(chosen) == 1:
             return chosen[0]
-        if chosen or _count_submissions(holders) > 1:
+        # The course's own notebooks and folders count as one submission.
+        if chosen or len({_is_from_course(it) or it.entry for it in holders}) > 1:
             raise GradingError(
                 f"{path} may hold several students' work. Pass one of these as --student, or "
                 f"rename it to {wanted} if it is all that student's:",
                 (f"'{it.student.label}' ({it.entry})" for it in chosen or holders),
             )
+        passed += holders or entries
         level = download.list_inner(holders[0].files if len(holders) == 1 else level)
+    passed += [it for it in download.split(level) if has_work(it.files)]
 
     resolve_student(whole, wanted, class_list)  # a mistyped ID is the likelier cause
-    for handin in passed:
-        if (owner := _find_owner(handin.student, class_list)) and not is_theirs(owner):
+    for entry, owner in _list_owners(download, passed, class_list):
+        if not is_theirs(owner):
             raise GradingError(
-                f"{handin.entry} is named after another student than {wanted}. If the work is "
-                f"theirs all the same, copy it to a folder named {wanted}, and grade that folder."
+                f"{entry} is named after another student than {wanted}. If the work is theirs all "
+                f"the same, copy it to a folder named {wanted}, and grade that folder."
             )
     return whole
 
 
-def _find_owner(entry: Student, class_list: ClassList) -> Student | None:
-    """Return whom an entry is named after, if that is a platform's student or a known one."""
-    if entry.source != NAMES or class_list.list_called(entry.name):
-        return entry
-    first_word = re.split(r"[ _(-]", entry.name)[0]  # as in `bob (1).zip`
-    return Student(first_word) if first_word and class_list.list_called(first_word) else None
+def _is_from_course(handin: Handin) -> bool:
+    return handin.entry in _list_course_names()
 
 
-def _count_submissions(entries: list[Handin]) -> int:
-    """The course's own notebooks and folders count as one."""
-    course = {EXAMPLES, EXTRAS, *(file.name for file in list_learner_files(COURSE))}
-    return len({"" if it.entry in course else it.entry for it in entries})
+@cache
+def _list_course_names() -> set[str]:
+    return {EXAMPLES, EXTRAS, *(file.name for file in list_learner_files(COURSE))}
+
+
+def _list_owners(
+    download: Download, entries: list[Handin], class_list: ClassList
+) -> Iterator[tuple[str, Student]]:
+    """Yield the entries, and the folders above them, that are named after a student."""
+    for handin in filterfalse(_is_from_course, entries):
+        name = handin.student.name
+        # The name may go on, as in `bob (1).zip`. A number there is seldom the platform's.
+        starts = (name[:end] for end in range(len(name) - 1, 0, -1) if name[end] in " _(-")
+        known = filter(class_list.list_called, [name, *filterfalse(str.isdigit, starts)])
+        if handin.student.source != NAMES:
+            yield handin.entry, handin.student
+        elif owner := next(known, None):
+            yield handin.entry, Student(owner)
+    path, here = download.path, Path.cwd()
+    for folder in {path.parent, *set(path.parents) - {here, *here.parents}}:
+        if parsed := download.parse(name := normalize_name(folder.name)):
+            yield name, parsed.student
+        elif name and class_list.list_called(name):
+            yield name, Student(name)
 
 
 def resolve_student(
@@ -104,6 +122,7 @@ def resolve_student(
             called.number or called.source != IMPORTED or called in class_list.own_rows
         )
         student = called if called and is_settled else Student(wanted)
+        student = class_list.update_name(student)
     # Calling a platform's student by a name, rather than by number, claims that name's row.
     same = [it for it in known if not it.number and it.may_be_spelled(wanted)]
     is_known = any(student.key == other.key for other in known)

@@ -10,6 +10,7 @@ import sys
 import tarfile
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
@@ -94,7 +95,9 @@ def open_runner(
 @cache
 def _probe(confinement: tuple[str, ...]) -> tuple[str, ...]:
     """Return the worker's arguments, unless Python can't start with them."""
-    report = _run_in_process(confinement, _fill_caches(), None)
+    with ThreadPoolExecutor() as executor:
+        executor.submit(_fill_caches)  # meanwhile, since each takes seconds
+        report = _run_in_process(confinement, {}, None)
     if not report.has_failed:
         return confinement
     print_message("Python can't start under Landlock here, so it is not used.", report.problems)

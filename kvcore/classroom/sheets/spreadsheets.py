@@ -173,7 +173,7 @@ def _spell_cell(cell: Any) -> str:
     if cell.data_type != "n":
         return str(cell.value)
     pattern = cell.number_format or ""
-    percent = "%" if pattern.endswith("%") else ""
+    percent = "%" if pattern.endswith("0%") else ""
     text = f"{cell.value * (100 if percent else 1):.{_MAX_DIGITS}G}"
     if "E+" in text:
         return text
