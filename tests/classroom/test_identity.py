@@ -187,6 +187,9 @@ def test_student_option_picks_from_a_class(capsys, files):
         ("late", ["bob/work.zip"], "bob is named after another student"),
         ("late", ["week/Bob.zip", "notes.txt"], "Bob.zip is named after another student"),
         ("late", ["cy.tar.gz", "di.zip"], "several students' work"),
+        ("late", ["ada.ipynb.json", "cy.zip"], "several students' work"),
+        ("late", ["2027_build.zip"], "named after another student"),
+        ("late/bob (1)/work.zip", ["bob (1)/work.zip"], "named after another student"),
         ("late", ["bob (1).zip"], "named after another student"),
         ("late", ["progress.json", "bob.zip", "cy.zip"], "bob.zip is named after another student"),
         (f"late/bob/work/{NAME}", [f"bob/work/{NAME}"], "bob is named after another student"),
@@ -199,7 +202,7 @@ def test_student_option_picks_from_a_class(capsys, files):
     ],
 )
 def test_student_option_never_takes_a_classmates_work(capsys, path, files, cause):
-    write({"ada.zip": HALF, "bob.zip": HALF})
+    write({"ada.zip": HALF, "bob.zip": HALF, "2027.zip": HALF})
     write({name: SOLVED if name.endswith("ipynb") else WORK for name in files}, "late")
     grade()
     assert cause in refuse(capsys, path, "--student=ada")

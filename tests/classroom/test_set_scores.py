@@ -87,6 +87,12 @@ def test_other_output_leaves_the_feedback_alone():
     assert FEEDBACK.read_bytes() == before
 
 
+def test_renamed_output_keeps_its_feedback():
+    Path("grades.sqlite").rename("term.sqlite")
+    grade(*APPEAL, "--output=term.csv")
+    assert all(it in read_feedback() for it in ("Points: 1.5", "The cells that you changed"))
+
+
 def test_edited_feedback_stops_the_change(capsys):
     write({FEEDBACK: FEEDBACK.read_bytes().replace(b"No answer", b"Sorry, no answer")}, ".")
     assert "someone has edited" in refuse(capsys, *APPEAL)

@@ -210,7 +210,9 @@ def test_student_who_is_not_in_the_sheet_is_graded_and_left_out(capsys, name):
     write({f"{name}_1009_9_a.zip": WORK})
     assert (name, "2", "not in Canvas's sheet") in grade("class", *QUIZ)
     assert read_marks() == {1001: 5, 1002: 10, 1003: 10}
-    assert f"It leaves out {name} #1009: not in Canvas's sheet." in capsys.readouterr().err
+    messages = capsys.readouterr().err
+    assert f"It leaves out {name} #1009: not in Canvas's sheet." in messages
+    assert "It leaves out those without results: roeal #1004." in messages
 
 
 def test_stops_at_the_worksheet_of_another_assignment(capsys):
@@ -259,7 +261,9 @@ def test_moodle_may_reveal_the_names_after_an_anonymous_worksheet():
     write(moodle("Participant_71", "Participant_72", work=HALF), "hidden")
     write(moodle("Jo_71", "Al_72"), "revealed")
     grade("hidden", ROSTER)
-    assert grade("revealed") == [("Al", "2", "ok"), ("Jo", "2", "ok")]
+    write({"mail.zip": WORK}, ".")
+    rows = [("Al", "2", "ok"), ("Jo", "2", "ok")]
+    assert grade("revealed") == grade("mail.zip", "--student=Jo") == rows
 
 
 def test_result_under_another_name_is_not_uploaded():

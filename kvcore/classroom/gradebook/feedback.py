@@ -99,7 +99,8 @@ def is_edited(file: Path) -> bool:
 
 def is_from(file: Path, store: Path) -> bool:
     """Return whether a feedback file shows this store's results, and not another output's."""
-    return (_read_metadata(file) or {}).get(_STORE, store.name) == store.name
+    name = str((_read_metadata(file) or {}).get(_STORE, store.name))
+    return name == store.name or not (store.parent / name).exists()  # the store was renamed
 
 
 def write_feedback(

@@ -75,7 +75,12 @@ def build_upload(
         f"Students: {len(rows) - 1}. Lessons: {', '.join(lessons)}. "
         f"Points: {len(exercises)}, scaled to {roster.maximum:g}."
     )
-    lists = {"It changes these marks": changed, "First review the status of": flagged}
+    absent = [it.label for it in class_list.sheet_rows if it not in counted and it not in left_out]
+    lists = {
+        "It changes these marks": changed,
+        "First review the status of": flagged,
+        "It leaves out those without results": absent,
+    }
     notes = [f"{text}: {', '.join(labels)}." for text, labels in lists.items() if labels]
     notes += sorted(f"It leaves out {it.label}: {reason}." for it, reason in left_out.items())
     return UploadSheet(rows, summary, [*notes, _describe_import(roster)])

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from kvcore.classroom.identity.platform_names import ANONYMOUS_NAMES
 from kvcore.classroom.identity.students import (
+    CANVAS,
     MOODLE,
     NAMES,
     Student,
@@ -135,8 +136,8 @@ class ClassList:
         return is_anonymous or is_same_name(student.name, other.name)
 
     def update_name(self, student: Student) -> Student:
-        """Return the student under the name that the sheet has for them."""
-        row = self.sheet_rows.get(student)
+        """Return the student under the name in Canvas's sheet. Moodle's may be anonymous."""
+        row = self.sheet_rows.get(student) if student.source == CANVAS else None
         return row.student if row and not self.fits_name(student, row.student) else student
 
     def list_called(self, text: str) -> list[Student]:

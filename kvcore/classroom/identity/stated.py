@@ -44,7 +44,7 @@ def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handi
     passed = download.split(files)
     while level and not is_course_folder(level):
         entries = download.split(level)
-        holders = [it for it in entries if it.student.source != NAMES or has_work(it.files)]
+        holders = _list_holders(entries)
         folders = [it for it in entries if len(it.files[0].path.parts) > 1]
         chosen = [it for it in holders if is_theirs(it.student)]
         chosen = chosen or [it for it in folders if is_theirs(it.student)]
@@ -71,6 +71,18 @@ def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handi
     return whole
 
 
+def _list_holders(entries: list[Handin]) -> list[Handin]:
+    """Return the entries that may hold work, as `a.ipynb.json` does unless `a.ipynb` is there."""
+    names = {handin.entry for handin in entries}
+    return [
+        it
+        for it in entries
+        if it.student.source != NAMES
+        or has_work(it.files)
+        or (".ipynb." in it.entry and it.entry.rpartition(".")[0] not in names)
+    ]
+
+
 def _is_from_course(handin: Handin) -> bool:
     return handin.entry in _list_course_names()
 
@@ -86,19 +98,25 @@ def _list_owners(
     """Yield the entries, and the folders above them, that are named after a student."""
     for handin in filterfalse(_is_from_course, entries):
         name = handin.student.name
-        # The name may go on, as in `bob (1).zip`. A number there is seldom the platform's.
-        starts = (name[:end] for end in range(len(name) - 1, 0, -1) if name[end] in " _(-")
-        known = filter(class_list.list_called, [name, *filterfalse(str.isdigit, starts)])
+        ends = (end for end in range(len(name), 0, -1) if name[end : end + 1] in " _(-")
+        # The name may go on, as in `bob (1).zip`. But `13_notes` is not the platform's number 13.
+        known = (
+            name[:end]
+            for end in ends
+            for it in class_list.list_called(name[:end])
+            if end == len(name) or it.number[1:] != name[:end]
+        )
         if handin.student.source != NAMES:
             yield handin.entry, handin.student
         elif owner := next(known, None):
             yield handin.entry, Student(owner)
     path, here = download.path, Path.cwd()
     for folder in {path.parent, *set(path.parents) - {here, *here.parents}}:
-        if parsed := download.parse(name := normalize_name(folder.name)):
-            yield name, parsed.student
+        name = re.sub(r" \(\d+\)$", "", normalize_name(folder.name))
+        if parsed := download.parse(name):
+            yield folder.name, parsed.student
         elif name and class_list.list_called(name):
-            yield name, Student(name)
+            yield folder.name, Student(name)
 
 
 def resolve_student(

@@ -173,13 +173,13 @@ def _spell_cell(cell: Any) -> str:
     if cell.data_type != "n":
         return str(cell.value)
     pattern = cell.number_format or ""
-    percent = "%" if pattern.endswith("0%") else ""
+    percent = "%" if re.search(r"(?<!\\)%$", pattern) else ""
     text = f"{cell.value * (100 if percent else 1):.{_MAX_DIGITS}G}"
     if "E+" in text:
         return text
     whole, _, decimals = f"{Decimal(text):f}".partition(".")
     # Formats such as 0000 and 0.00 show an ID's leading zeros, and a team such as 1.10.
-    if zeros := re.fullmatch(r"[#,]*(0+)\.?(0*)%?", pattern):
+    if zeros := re.fullmatch(r"[#,]*(0+)\.?(0*)[\\ %]*", pattern):
         whole, decimals = whole.zfill(len(zeros[1])), decimals.ljust(len(zeros[2]), "0")
     return Numeral(f"{whole}.{decimals}".removesuffix(".") + percent)
 
