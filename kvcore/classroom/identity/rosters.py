@@ -1,6 +1,7 @@
 """The rosters of a class, and which student each of their rows means."""
 
 from collections.abc import Container, Iterable
+from functools import cached_property
 
 from msgspec import field
 from msgspec.structs import replace
@@ -144,7 +145,20 @@ class ClassList:
         """Return the students whom `text` may mean."""
         if exact := self._everyone.get(Student(text).key):
             return [exact]
-        return [student for student in self._everyone.values() if self.is_called(student, text)]
+        similar = self._by_folded_name.get(fold_name(text), [])
+        candidates = dict.fromkeys(filter(None, [*similar, self.find_by_sis_id(text)]))
+        return [student for student in candidates if self.is_called(student, text)]
+
+    @cached_property
+    def _by_folded_name(self) -> dict[str, list[Student]]:
+        """An index, because each name in a student's archive is looked up."""
+        index: dict[str, list[Student]] = {}
+        for student in self._everyone.values():
+            row = self.sheet_rows.get(student)
+            for it in (student, row.student) if row else (student,):
+                for name in filter(None, (it.name, it.label, it.number)):
+                    index.setdefault(fold_name(name), []).append(student)
+        return index
 
     def find(self, text: str) -> Student | None:
         """Return the student whom the instructor means. Raise `GradingError` if it is unclear."""

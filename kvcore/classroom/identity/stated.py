@@ -15,6 +15,8 @@ from kvcore.classroom.messages import GradingError
 from kvcore.classroom.submissions import has_work, is_course_folder, list_files
 from kvcore.lessons import COURSE, EXAMPLES, EXTRAS, list_learner_files
 
+_MAX_NAME_CHARACTERS = 200  # of a student; the name of a file in an archive can be far longer
+
 
 def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handin:
     """Return the work of one student: their part of a class, or else the whole download.
@@ -98,7 +100,8 @@ def _list_owners(
     """Yield the entries, and the folders above them, that are named after a student."""
     for handin in filterfalse(_is_from_course, entries):
         name = handin.student.name
-        ends = (end for end in range(len(name), 0, -1) if name[end : end + 1] in " _(-")
+        breaks = [it.start() for it in re.finditer(r"[ _(-]", name[:_MAX_NAME_CHARACTERS])]
+        ends = filter(None, [len(name), *reversed(breaks)])
         # The name may go on, as in `bob (1).zip`. But `13_notes` is not the platform's number 13.
         known = (
             name[:end]
