@@ -125,7 +125,7 @@ class Gradebook:
             if roster.source == NAMES and earlier.own_list:
                 lost = ", ".join(it for it in earlier.own_list.columns if it not in roster.columns)
                 notes += [f"This list replaces one with the columns {lost}."] if lost else []
-            store.save_roster(roster.succeed(earlier.sheet))
+            store.save_roster(roster.inherit_sis_ids(earlier.sheet))
         self.assignment = settle_lessons(store, roster, options)
         default = (self.assignment or list_graded_lessons()) if options.submissions else []
         self.lessons = options.lessons or [it for it in default if it in list_graded_lessons()]

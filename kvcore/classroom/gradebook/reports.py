@@ -45,7 +45,7 @@ def write_reports(book: Gradebook, *, is_finished: bool) -> None:
 
 def _choose_rosters(store: LockedStore, book: Gradebook) -> ClassList:
     if book.roster:  # again, because another grader may have stored another assignment's
-        store.save_roster(book.roster.succeed(store.read_class_list().sheet))
+        store.save_roster(book.roster.inherit_sis_ids(store.read_class_list().sheet))
     class_list = store.read_class_list()
     others = {*class_list.students, *class_list.sheet_rows}
     if class_list.own_list and others and others.isdisjoint(class_list.own_rows):

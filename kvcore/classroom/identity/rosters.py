@@ -59,7 +59,7 @@ class Roster(FrozenStruct):
     assignment: str = ""
     sis_ids: dict[str, str] = field(default_factory=dict)
 
-    def succeed(self, earlier: "Roster | None") -> "Roster":
+    def inherit_sis_ids(self, earlier: "Roster | None") -> "Roster":
         """Add the IDs in a platform's earlier sheet. A new export omits those who have left."""
         if not earlier or self.source == NAMES:
             return self

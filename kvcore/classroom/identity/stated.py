@@ -74,7 +74,7 @@ def find_handin(download: Download, wanted: str, class_list: ClassList) -> Handi
 
 
 def _list_holders(entries: list[Handin]) -> list[Handin]:
-    """Return the entries that may hold work, as `a.ipynb.json` does unless `a.ipynb` is there."""
+    """Return the entries that may hold work. Beside `a.ipynb`, `a.ipynb.bak` is only a backup."""
     names = {handin.entry for handin in entries}
     return [
         it
