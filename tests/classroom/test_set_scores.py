@@ -87,6 +87,15 @@ def test_other_output_leaves_the_feedback_alone():
     assert FEEDBACK.read_bytes() == before
 
 
+def test_output_in_another_folder_leaves_the_feedback_alone():
+    Path("first").mkdir()
+    grade("class", "--output=first/first.csv", "--feedback=feedback")
+    grade("late", "--feedback=feedback")
+    before = FEEDBACK.read_bytes()
+    grade(*APPEAL, "--output=first/first.csv")
+    assert FEEDBACK.read_bytes() == before
+
+
 def test_renamed_output_keeps_its_feedback():
     Path("grades.sqlite").rename("term.sqlite")
     grade(*APPEAL, "--output=term.csv")

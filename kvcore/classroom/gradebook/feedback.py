@@ -100,7 +100,8 @@ def is_edited(file: Path) -> bool:
 def is_from(file: Path, store: Path) -> bool:
     """Return whether a feedback file shows this store's results, and not another output's."""
     name = str((_read_metadata(file) or {}).get(_STORE, store.name))
-    return name == store.name or not (store.parent / name).exists()  # the store was renamed
+    is_renamed = file.is_relative_to(store.parent) and not (store.parent / name).exists()
+    return name == store.name or is_renamed
 
 
 def write_feedback(
