@@ -256,6 +256,15 @@ def test_student_whose_name_has_changed_can_still_be_graded():
     assert read_marks()[1001] == 10
 
 
+def test_mailed_work_takes_the_new_name_on_moodle():
+    write({"roster.csv": MOODLE, "first.zip": HALF, "second.zip": WORK}, ".")
+    grade("first.zip", "--student=Al Roe", ROSTER)
+    write({"roster.csv": MOODLE.replace("Al Roe", "Al Kim")}, ".")
+    grade("second.zip", "--student=Al Kim", ROSTER)
+    grade(ROSTER)
+    assert read_marks() == {72: 2.5}
+
+
 def test_moodle_may_reveal_the_names_after_an_anonymous_worksheet():
     write({"roster.csv": MOODLE.replace("Full name", "Other")}, ".")
     write(moodle("Participant_71", "Participant_72", work=HALF), "hidden")

@@ -136,10 +136,14 @@ class ClassList:
         is_anonymous = bool(self.sheet and self.sheet.is_anonymous(student))
         return is_anonymous or is_same_name(student.name, other.name)
 
-    def update_name(self, student: Student) -> Student:
-        """Return the student under the name in Canvas's sheet. Moodle's may be anonymous."""
-        row = self.sheet_rows.get(student) if student.source == CANVAS else None
-        return row.student if row and not self.fits_name(student, row.student) else student
+    def update_name(self, student: Student, wanted: str) -> Student:
+        """Return the student under the sheet's name, if that has changed."""
+        row = self.sheet_rows.get(student)
+        if not row or self.fits_name(student, row.student):
+            return student
+        # Moodle's sheet may be anonymous, so the instructor must have typed the new name.
+        is_confirmed = student.source == CANVAS or is_same_name(wanted, row.student.name)
+        return row.student if is_confirmed else student
 
     def list_called(self, text: str) -> list[Student]:
         """Return the students whom `text` may mean."""

@@ -143,7 +143,7 @@ def resolve_student(
             called.number or called.source != IMPORTED or called in class_list.own_rows
         )
         student = called if called and is_settled else Student(wanted)
-        student = class_list.update_name(student)
+        student = class_list.update_name(student, wanted)
     # Calling a platform's student by a name, rather than by number, claims that name's row.
     same = [it for it in known if not it.number and it.may_be_spelled(wanted)]
     is_known = any(student.key == other.key for other in known)
