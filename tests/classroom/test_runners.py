@@ -135,9 +135,11 @@ def test_time_limit_kills_orphans_and_keeps_earlier_credit(tmp_path, monkeypatch
             orphans.extend(eventually(lambda: find_processes(tmp_path), pause=0.1))
             self.function(*self.args)
 
-    monkeypatch.setattr(runners, "Timer", ExpiresOnceStuck)
     stuck = START_ORPHAN.format(tmp_path) + "import signal\nwhile True: signal.pause()"
-    report = run_job(read_solution("b1a"), stuck, read_solution("b1b"))
+    # Opening the first runner of a process runs the Landlock probe, which needs the real timer.
+    with open_runner(None, trust_students=True) as run:
+        monkeypatch.setattr(runners, "Timer", ExpiresOnceStuck)
+        report = run(create_job(read_solution("b1a"), stuck, read_solution("b1b")))
     assert report.scores == {"b1a": 1, "b1b": 0}
     assert (report.problems, report.has_failed) == ({"timeout"}, False)
     assert not any(map(is_alive, orphans))
