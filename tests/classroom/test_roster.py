@@ -227,6 +227,28 @@ def test_workbook_keeps_its_types():
     ]
 
 
+@pytest.mark.parametrize(
+    ("number_format", "value", "expected"),
+    [
+        ("0%", 0.85, "85%"),
+        ("0%", 0.855, "85.5%"),
+        ("0.00%", 0.5, "50.00%"),
+        (r"0.0\ %", 0.5, "50.0%"),
+        ("0.0%;[Red]-0.0%", 0.5, "50%"),
+        (r"0\%", 85, "85"),  # a quoted sign is only a label
+        ('0"%"', 85, "85"),
+    ],
+)
+def test_workbook_keeps_the_value_of_a_percentage(number_format, value, expected):
+    workbook = save_workbook(list=[["student", "attendance"], ["ada", value]])
+    workbook["list"]["B2"].number_format = number_format
+    workbook.save("roster.xlsx")
+    write({"ada.zip": WORK})
+    grade("class", "--roster=roster.xlsx")
+    assert read_table("student", "attendance") == [("ada", expected)]
+    assert value in list(load_workbook("grades.xlsx").active.values)[1]
+
+
 def test_platforms_sheet_may_be_a_workbook():
     rows = [[parse_number(it) or it for it in row] for row in csv.reader(CANVAS.splitlines())]
     save_workbook(export=rows)
