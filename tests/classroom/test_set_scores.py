@@ -87,13 +87,30 @@ def test_other_output_leaves_the_feedback_alone():
     assert FEEDBACK.read_bytes() == before
 
 
-def test_output_in_another_folder_leaves_the_feedback_alone():
-    Path("first").mkdir()
-    grade("class", "--output=first/first.csv", "--feedback=feedback")
-    grade("late", "--feedback=feedback")
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [("a/first.csv", "grades.csv"), ("a/grades.csv", "b/grades.csv"), ("grades.csv", "b/b.csv")],
+)
+def test_output_in_another_folder_leaves_the_feedback_alone(first, second):
+    Path("a").mkdir()
+    Path("b").mkdir()
+    grade("class", f"--output={first}", "--feedback=feedback")
+    grade("late", f"--output={second}", "--feedback=feedback")
     before = FEEDBACK.read_bytes()
-    grade(*APPEAL, "--output=first/first.csv")
+    grade(*APPEAL, f"--output={first}")
     assert FEEDBACK.read_bytes() == before
+
+
+@pytest.mark.parametrize("name", ["été 50%/grades", "été 50%/term", "term"])
+@pytest.mark.parametrize("options", [[], ["--feedback=feedback"]])
+def test_output_keeps_the_feedback_outside_its_folder(name, options):
+    Path("été 50%").mkdir()
+    grade("class", "--output=été 50%/grades.csv", "--feedback=feedback")
+    Path("été 50%/grades.sqlite").rename(f"{name}.sqlite")
+    grade(*APPEAL, f"--output={name}.csv", *options)
+    feedback = FEEDBACK.read_text("utf-8")
+    assert "your instructor set" in feedback
+    assert "The cells that you changed" in feedback
 
 
 def test_renamed_output_keeps_its_feedback():

@@ -1,9 +1,11 @@
 """Write the notebook that tells a student how one lesson was graded."""
 
 import json
+import os
 import re
 from pathlib import Path
 from typing import Any, TypeAlias
+from urllib.parse import quote, unquote_to_bytes
 
 import nbformat
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_output
@@ -20,7 +22,7 @@ FeedbackCells: TypeAlias = list[Any]
 _MAX_CELLS = 200
 _SET_SCORES = "## Scores that your instructor set"
 _STAMP = "kvcore_cells_hash"  # in the metadata, so that a notebook shows whether it was edited
-_STORE = "kvcore_results"  # in the metadata too
+_STORE = "kvcore_results"  # in the metadata too: a relative URL of the store
 # Other statuses, such as a suspicion, are for the instructor alone.
 _EXPLANATIONS = {
     "missing": "Your submission has no readable notebook for this lesson.",
@@ -99,9 +101,16 @@ def is_edited(file: Path) -> bool:
 
 def is_from(file: Path, store: Path) -> bool:
     """Return whether a feedback file shows this store's results, and not another output's."""
-    name = str((_read_metadata(file) or {}).get(_STORE, store.name))
-    is_renamed = file.is_relative_to(store.parent) and not (store.parent / name).exists()
-    return name == store.name or is_renamed
+    url = (_read_metadata(file) or {}).get(_STORE)
+    writer = file.parent / os.fsdecode(unquote_to_bytes(str(url))) if url else store
+    return not writer.exists() or writer.samefile(store)  # a store may have been renamed
+
+
+def _build_store_url(file: Path, store: Path) -> str:
+    """Return the way from a feedback file to its store, which holds in a copy of both."""
+    folder, store = file.parent.resolve(), store.resolve()
+    path = os.path.relpath(store, folder) if store.drive == folder.drive else store
+    return quote(os.fsencode(Path(path).as_posix()))
 
 
 def write_feedback(
@@ -120,7 +129,7 @@ def write_feedback(
         cell.id = str(index)  # so that the same result gives the same file
     stamp = hash_content(json.dumps({"cells": cells}).encode())
     content = nbformat.writes(
-        new_notebook(cells=cells, metadata={_STAMP: stamp, _STORE: store.name})
+        new_notebook(cells=cells, metadata={_STAMP: stamp, _STORE: _build_store_url(file, store)})
     ).encode()
     for folder in (file.parent.parent, file.parent):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
