@@ -1,6 +1,7 @@
 """Which marks reach the sheet to upload."""
 
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -256,13 +257,31 @@ def test_student_whose_name_has_changed_can_still_be_graded():
     assert read_marks()[1001] == 10
 
 
-def test_mailed_work_takes_the_new_name_on_moodle():
+@pytest.mark.parametrize(("name", "number"), [("Al Kim", ""), ("Jo O'Neil_Li", "#72")])
+def test_mailed_work_takes_the_new_name_on_moodle(name, number, capsys):
     write({"roster.csv": MOODLE, "first.zip": HALF, "second.zip": WORK}, ".")
-    grade("first.zip", "--student=Al Roe", ROSTER)
-    write({"roster.csv": MOODLE.replace("Al Roe", "Al Kim")}, ".")
-    grade("second.zip", "--student=Al Kim", ROSTER)
+    grade("first.zip", "--student=Al Roe", ROSTER, "--feedback=feedback")
+    write({"roster.csv": MOODLE.replace("Al Roe", name)}, ".")
+    grade("second.zip", f"--student={name} {number}".strip(), ROSTER, "--feedback=feedback")
+    assert f"Al Roe #72 is now {name} #72." in capsys.readouterr().err
+    assert [it.parent.name for it in Path("feedback").glob("*/*")] == [f"{name} #72"]
     grade(ROSTER)
     assert read_marks() == {72: 2.5}
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"Al Roe": "Ed Ng", "Jo O'Neil_Li": "Di Fox"},
+        {"Al Roe": "Ed Ng", "71": "74", "Jo O'Neil_Li": "Al Roe"},
+    ],
+)
+def test_sheet_of_another_site_renames_no_student(changes, capsys):
+    write({"roster.csv": MOODLE, "mail.zip": WORK}, ".")
+    write(moodle("Jo O'Neil_Li_71", "Al Roe_72", work=HALF), "download")
+    grade("download", ROSTER)
+    write({"roster.csv": re.sub("|".join(changes), lambda it: changes[it[0]], MOODLE)}, ".")
+    assert "Most names differ" in refuse(capsys, "mail.zip", "--student=Ed Ng", ROSTER)
 
 
 def test_moodle_may_reveal_the_names_after_an_anonymous_worksheet():

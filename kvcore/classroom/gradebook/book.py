@@ -74,6 +74,9 @@ class Gradebook:
             self._admit(store, handins)  # again, because another grader may have run
             known = {student.key: student for student in store.read_class_list().students}
             for handin, own in zip(handins, results, strict=True):
+                earlier = known.get(handin.student.key, handin.student)
+                if self.options.student and earlier.label != handin.student.label:
+                    notes.append(f"{earlier.label} is now {handin.student.label}.")
                 if handin.student not in self.skipped:
                     self.unreached.append(handin.student)
                     self._receive(store, handin.student, own)
@@ -105,6 +108,7 @@ class Gradebook:
             if edited := [str(file) for file in files.values() if file and is_edited(file)]:
                 raise GradingError(EDITED, edited)
             for lesson, file in files.items():
+                self._move_feedback(changed[lesson], file)
                 store.save_result(student, lesson, self._link_feedback(changed[lesson], file))
             self._commit(store, notes + changes)
             for lesson, file in files.items():
@@ -196,6 +200,7 @@ class Gradebook:
                 else:
                     notes += _describe_changes(old, new)
                     file = self._locate_feedback(student, lesson) or self._find_feedback(old)
+                    self._move_feedback(old, file)
                     if file and (self.options.feedback or not is_edited(file)):
                         files[lesson], merged = file, self._link_feedback(merged, file)
                     elif file and (old.work, old.scores) != (new.work, new.scores):
@@ -228,6 +233,15 @@ class Gradebook:
     def _locate_feedback(self, student: Student, lesson: str) -> Path | None:
         folder, notebook = self.options.feedback, list_graded_lessons().get(lesson)
         return folder / student.label / notebook.name if folder and notebook else None
+
+    def _move_feedback(self, old: LessonResult, file: Path | None) -> None:
+        """If a student has a new name, leave no outdated feedback under the old one."""
+        earlier = self._find_feedback(old)
+        if not file or not earlier or earlier.parents[1] != file.parents[1]:
+            return
+        if not file.exists() and not is_edited(earlier):
+            file.parent.mkdir(mode=0o700, exist_ok=True)
+            earlier.rename(file)
 
     def _link_feedback(self, result: LessonResult, file: Path | None) -> LessonResult:
         # With a relative path, a copy of the store's folder uses its own feedback.

@@ -141,9 +141,16 @@ class ClassList:
         row = self.sheet_rows.get(student)
         if not row or self.fits_name(student, row.student):
             return student
+        if student.source == CANVAS:
+            return row.student
         # Moodle's sheet may be anonymous, so the instructor must have typed the new name.
-        is_confirmed = student.source == CANVAS or is_same_name(wanted, row.student.name)
-        return row.student if is_confirmed else student
+        if not any(is_same_name(wanted, it) for it in (row.student.name, row.student.label)):
+            return student
+        # A sheet from another site gives the same numbers to other people.
+        self.find_misnamed(it for it in self.students if it != student)
+        newcomers = self.sheet_rows.keys() - self.students
+        has_moved = any(is_same_name(student.name, it.name) for it in newcomers)
+        return student if has_moved else row.student
 
     def list_called(self, text: str) -> list[Student]:
         """Return the students whom `text` may mean."""
@@ -189,7 +196,8 @@ class ClassList:
         if 2 * len(misnamed) > len(listed):
             raise GradingError(
                 "Most names differ from the roster's. Grade groups without --roster, into their "
-                "own --output. If a name has changed, download both files again, and pass both.",
+                "own --output. If a name has changed, download both files again, and pass both. "
+                "For mailed work, pass the new name and the number as --student.",
                 (f"{student.label}: {other}" for student, other in misnamed.items()),
             )
         return misnamed
