@@ -97,16 +97,29 @@ def test_output_in_another_folder_leaves_the_feedback_alone(first, second):
     grade("class", f"--output={first}", "--feedback=feedback")
     grade("late", f"--output={second}", "--feedback=feedback")
     before = FEEDBACK.read_bytes()
+    Path("b").rename("resit")
     grade(*APPEAL, f"--output={first}")
     assert FEEDBACK.read_bytes() == before
+    grade(*APPEAL, f"--output={first}", "--feedback=feedback")
+    assert "Points: 1.5" in read_feedback()
+    assert before in read_files().values()
 
 
-@pytest.mark.parametrize("name", ["été 50%/grades", "été 50%/term", "term"])
+def test_copy_of_the_store_updates_the_feedback_outside_its_folder():
+    Path("first").mkdir()
+    grade("class", "--output=first/grades.csv", "--feedback=feedback")
+    shutil.copytree("first", "copy")
+    grade("late", "--output=copy/grades.csv")
+    assert "Points: 2 of 2" in read_feedback()
+    assert b"copy" not in FEEDBACK.read_bytes()  # students don't learn the folders' names
+
+
+@pytest.mark.parametrize("name", ["results/first", "results/term", "term"])
 @pytest.mark.parametrize("options", [[], ["--feedback=feedback"]])
 def test_output_keeps_the_feedback_outside_its_folder(name, options):
-    Path("été 50%").mkdir()
-    grade("class", "--output=été 50%/grades.csv", "--feedback=feedback")
-    Path("été 50%/grades.sqlite").rename(f"{name}.sqlite")
+    Path("results").mkdir()
+    grade("class", "--output=results/first.csv", "--feedback=feedback")
+    Path("results/first.sqlite").rename(f"{name}.sqlite")
     grade(*APPEAL, f"--output={name}.csv", *options)
     feedback = FEEDBACK.read_text("utf-8")
     assert "your instructor set" in feedback

@@ -1,7 +1,6 @@
 """Which marks reach the sheet to upload."""
 
 import os
-import re
 from pathlib import Path
 
 import pytest
@@ -263,25 +262,27 @@ def test_mailed_work_takes_the_new_name_on_moodle(name, number, capsys):
     grade("first.zip", "--student=Al Roe", ROSTER, "--feedback=feedback")
     write({"roster.csv": MOODLE.replace("Al Roe", name)}, ".")
     grade("second.zip", f"--student={name} {number}".strip(), ROSTER, "--feedback=feedback")
-    assert f"Al Roe #72 is now {name} #72." in capsys.readouterr().err
-    assert [it.parent.name for it in Path("feedback").glob("*/*")] == [f"{name} #72"]
+    messages = capsys.readouterr().err
+    assert f"Al Roe #72 is now {name} #72." in messages
+    assert f"{Path('feedback/Al Roe #72', NAME)} has the student's former name" in messages
     grade(ROSTER)
     assert read_marks() == {72: 2.5}
 
 
 @pytest.mark.parametrize(
-    "changes",
+    ("names", "cause"),
     [
-        {"Al Roe": "Ed Ng", "Jo O'Neil_Li": "Di Fox"},
-        {"Al Roe": "Ed Ng", "71": "74", "Jo O'Neil_Li": "Al Roe"},
+        ({71: "Di Fox", 72: "Ed Ng", 73: "Fay Oz"}, "Most names differ"),
+        ({71: "Jo Li", 72: "Ed Ng", 73: "Cy Wu", 74: "Al Roe"}, "the roster has Al Roe #74"),
+        ({71: "Jo Li", 72: "Cy Wu", 73: "Al Roe"}, "the roster has Al Roe #73"),
     ],
 )
-def test_sheet_of_another_site_renames_no_student(changes, capsys):
-    write({"roster.csv": MOODLE, "mail.zip": WORK}, ".")
-    write(moodle("Jo O'Neil_Li_71", "Al Roe_72", work=HALF), "download")
-    grade("download", ROSTER)
-    write({"roster.csv": re.sub("|".join(changes), lambda it: changes[it[0]], MOODLE)}, ".")
-    assert "Most names differ" in refuse(capsys, "mail.zip", "--student=Ed Ng", ROSTER)
+def test_sheet_of_another_site_renames_no_student(names, cause, capsys):
+    write(moodle("Jo Li_71", "Al Roe_72", "Cy Wu_73", work=HALF), "download")
+    grade("download")
+    rows = [f"Participant {number},{name},Submitted,,10,Yes,-,-," for number, name in names.items()]
+    write({"roster.csv": "\n".join([MOODLE.splitlines()[0], *rows]), "mail.zip": WORK}, ".")
+    assert cause in refuse(capsys, "mail.zip", f"--student={names[72]} #72", ROSTER)
 
 
 def test_moodle_may_reveal_the_names_after_an_anonymous_worksheet():

@@ -102,18 +102,17 @@ class Gradebook:
                 return
             student, changed, changes = change_scores(store, options)
             files = {
-                lesson: self._locate_feedback(student, lesson) or self._find_feedback(result)
+                lesson: self._find_feedback(store, result) or self._locate_feedback(student, lesson)
                 for lesson, result in changed.items()
             }
             if edited := [str(file) for file in files.values() if file and is_edited(file)]:
                 raise GradingError(EDITED, edited)
             for lesson, file in files.items():
-                self._move_feedback(changed[lesson], file)
                 store.save_result(student, lesson, self._link_feedback(changed[lesson], file))
             self._commit(store, notes + changes)
             for lesson, file in files.items():
                 if file:
-                    notes = self._write_feedback(file, None, changed[lesson])
+                    notes = self._write_feedback(store, file, None, changed[lesson])
                     print_message(f"Updated {file}.", notes)
                 else:
                     print_message(f"There is no feedback on lesson {lesson}. See --feedback.")
@@ -199,8 +198,10 @@ class Gradebook:
                     notes.append(f"{lesson}: kept the earlier result, because {reason}")
                 else:
                     notes += _describe_changes(old, new)
-                    file = self._locate_feedback(student, lesson) or self._find_feedback(old)
-                    self._move_feedback(old, file)
+                    earlier = self._find_feedback(store, old)
+                    file = self._locate_feedback(student, lesson) or earlier
+                    if file and earlier and file.parent.name != earlier.parent.name:
+                        notes.append(f"{earlier} has the student's former name, so delete it.")
                     if file and (self.options.feedback or not is_edited(file)):
                         files[lesson], merged = file, self._link_feedback(merged, file)
                     elif file and (old.work, old.scores) != (new.work, new.scores):
@@ -210,7 +211,7 @@ class Gradebook:
             self._commit(store, [])
             self.unreached.remove(student)
             for lesson, file in files.items():
-                notes += self._write_feedback(file, feedback[lesson], stored[lesson])
+                notes += self._write_feedback(store, file, feedback[lesson], stored[lesson])
         points = [score for lesson in results for score in stored[lesson].points.values()]
         status = format_status(stored, list(results), self._class_list.list_remarks(student))
         print_message(f"{student.label}: {sum(points):g} of {len(points)} ({status})", notes)
@@ -226,7 +227,7 @@ class Gradebook:
         notes = [f"Removed these results of {student.label}:"]
         for old in map(own.__getitem__, lessons):
             notes += [f"{key}: {score:g} -> none" for key, score in old.points.items()]
-            if file := self._find_feedback(old):
+            if file := self._find_feedback(store, old):
                 notes.append(f"{file} is outdated, so delete it.")
         return notes
 
@@ -234,32 +235,23 @@ class Gradebook:
         folder, notebook = self.options.feedback, list_graded_lessons().get(lesson)
         return folder / student.label / notebook.name if folder and notebook else None
 
-    def _move_feedback(self, old: LessonResult, file: Path | None) -> None:
-        """If a student has a new name, leave no outdated feedback under the old one."""
-        earlier = self._find_feedback(old)
-        if not file or not earlier or earlier.parents[1] != file.parents[1]:
-            return
-        if not file.exists() and not is_edited(earlier):
-            file.parent.mkdir(mode=0o700, exist_ok=True)
-            earlier.rename(file)
-
     def _link_feedback(self, result: LessonResult, file: Path | None) -> LessonResult:
         # With a relative path, a copy of the store's folder uses its own feedback.
         if file and file.is_relative_to(folder := self.files.store.parent):
             file = file.relative_to(folder)
         return replace(result, feedback=os.fsencode(file or ""))
 
-    def _find_feedback(self, result: LessonResult) -> Path | None:
+    def _find_feedback(self, store: LockedStore, result: LessonResult) -> Path | None:
         file = self.files.store.parent / os.fsdecode(result.feedback)
-        return file if file.is_file() and is_from(file, self.files.store) else None
+        return file if file.is_file() and is_from(file, store) else None
 
     def _write_feedback(
-        self, file: Path, cells: FeedbackCells | None, result: LessonResult
+        self, store: LockedStore, file: Path, cells: FeedbackCells | None, result: LessonResult
     ) -> list[str]:
         if is_edited(file):
             self.edited_feedback.append(file)
-        elif backup := write_feedback(file, cells, result, self.files.store):
-            return [f"The earlier release's feedback is now {backup}"]
+        elif backup := write_feedback(file, cells, result, store):
+            return [f"The earlier feedback is now {backup}"]
         return []
 
 

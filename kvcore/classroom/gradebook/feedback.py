@@ -1,18 +1,16 @@
 """Write the notebook that tells a student how one lesson was graded."""
 
 import json
-import os
 import re
 from pathlib import Path
 from typing import Any, TypeAlias
-from urllib.parse import quote, unquote_to_bytes
 
 import nbformat
 from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_output
 
 from kvcore.atomic_files import write_atomically
 from kvcore.classroom.gradebook.results import LessonResult
-from kvcore.classroom.gradebook.store import OWNER_ONLY
+from kvcore.classroom.gradebook.store import OWNER_ONLY, LockedStore
 from kvcore.classroom.running.jobs import GradingReport
 from kvcore.classroom.submissions import SubmittedLesson, list_graded_lessons, parse_cells
 from kvcore.lesson_copies import NOTEBOOK_ERRORS, hash_content
@@ -22,7 +20,7 @@ FeedbackCells: TypeAlias = list[Any]
 _MAX_CELLS = 200
 _SET_SCORES = "## Scores that your instructor set"
 _STAMP = "kvcore_cells_hash"  # in the metadata, so that a notebook shows whether it was edited
-_STORE = "kvcore_results"  # in the metadata too: a relative URL of the store
+_STORE, _STORE_ID = "kvcore_results", "kvcore_results_id"  # in the metadata too
 # Other statuses, such as a suspicion, are for the instructor alone.
 _EXPLANATIONS = {
     "missing": "Your submission has no readable notebook for this lesson.",
@@ -99,22 +97,17 @@ def is_edited(file: Path) -> bool:
     return metadata != {} and (metadata or {}).get(_STAMP) != hash_content(file.read_bytes())
 
 
-def is_from(file: Path, store: Path) -> bool:
+def is_from(file: Path, store: LockedStore) -> bool:
     """Return whether a feedback file shows this store's results, and not another output's."""
-    url = (_read_metadata(file) or {}).get(_STORE)
-    writer = file.parent / os.fsdecode(unquote_to_bytes(str(url))) if url else store
-    return not writer.exists() or writer.samefile(store)  # a store may have been renamed
-
-
-def _build_store_url(file: Path, store: Path) -> str:
-    """Return the way from a feedback file to its store, which holds in a copy of both."""
-    folder, store = file.parent.resolve(), store.resolve()
-    path = os.path.relpath(store, folder) if store.drive == folder.drive else store
-    return quote(os.fsencode(Path(path).as_posix()))
+    metadata, own_id = _read_metadata(file) or {}, store.read_id()
+    # A copy beside the store has its ID, but is an output of its own.
+    writer = store.file.parent / str(metadata.get(_STORE, store.file.name))
+    is_copy = writer.exists() and not writer.samefile(store.file)
+    return metadata.get(_STORE_ID, own_id) == own_id and not is_copy
 
 
 def write_feedback(
-    file: Path, cells: FeedbackCells | None, result: LessonResult, store: Path
+    file: Path, cells: FeedbackCells | None, result: LessonResult, store: LockedStore
 ) -> Path | None:
     """Write a feedback notebook for its owner only, and return the path of a backup, if any.
 
@@ -124,16 +117,16 @@ def write_feedback(
     is_unstamped = file.exists() and _read_metadata(file) == {}
     if cells is None and file.exists() and not is_unstamped and is_from(file, store):
         cells = nbformat.v4.reads(file.read_bytes()).cells
+    back_up = is_unstamped or (cells is None and file.exists())  # scores alone would replace it
     cells = _fill_in_scores(cells or [_build_summary(file.name, [])], result)
     for index, cell in enumerate(cells):
         cell.id = str(index)  # so that the same result gives the same file
     stamp = hash_content(json.dumps({"cells": cells}).encode())
-    content = nbformat.writes(
-        new_notebook(cells=cells, metadata={_STAMP: stamp, _STORE: _build_store_url(file, store)})
-    ).encode()
+    metadata = {_STAMP: stamp, _STORE: store.file.name, _STORE_ID: store.read_id()}
+    content = nbformat.writes(new_notebook(cells=cells, metadata=metadata)).encode()
     for folder in (file.parent.parent, file.parent):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    return write_atomically(file, content, back_up=is_unstamped, mode=OWNER_ONLY)
+    return write_atomically(file, content, back_up=back_up, mode=OWNER_ONLY)
 
 
 def _read_metadata(file: Path) -> dict[str, object] | None:

@@ -24,15 +24,19 @@ _TABLES = (
         "rosters (is_own INTEGER PRIMARY KEY, value BLOB)",
         "written_files (hash TEXT PRIMARY KEY)",
     ),
-    ("assignments (key TEXT PRIMARY KEY, lessons BLOB)",),
+    (
+        "assignments (key TEXT PRIMARY KEY, lessons BLOB)",
+        "identity AS SELECT hex(randomblob(16)) AS id",
+    ),
 )
 
 
 class LockedStore:
     """The store, while no other grader can use it. Changes take effect together, at `commit`."""
 
-    def __init__(self, connection: sqlite3.Connection) -> None:
+    def __init__(self, connection: sqlite3.Connection, file: Path) -> None:
         self._connection = connection
+        self.file = file
         (version,) = connection.execute("PRAGMA user_version").fetchone()
         self.is_new = version == 0
         if version > len(_TABLES):
@@ -46,6 +50,10 @@ class LockedStore:
         """Make the changes so far durable, and keep the lock."""
         self._connection.execute("COMMIT")
         self._connection.execute("BEGIN EXCLUSIVE")
+
+    def read_id(self) -> str:
+        """Return the random ID that the store keeps when it is moved, renamed or copied."""
+        return str(self._connection.execute("SELECT id FROM identity").fetchone()[0])
 
     def read_class_list(self) -> ClassList:
         """Return the students who have results, and the latest roster of each kind."""
@@ -140,7 +148,7 @@ def lock_store(
         with closing(connection):
             _begin(connection, file, _LOCK_ATTEMPTS if may_wait else 1)
             connection.execute("PRAGMA locking_mode = EXCLUSIVE")  # until it is closed
-            yield LockedStore(connection)
+            yield LockedStore(connection, file)
             connection.execute("ROLLBACK" if is_trial else "COMMIT")
     except (sqlite3.Error, msgspec.DecodeError) as error:
         raise GradingError(f"Cannot use the results in {file}: {error}.") from error

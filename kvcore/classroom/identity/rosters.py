@@ -137,7 +137,11 @@ class ClassList:
         return is_anonymous or is_same_name(student.name, other.name)
 
     def update_name(self, student: Student, wanted: str) -> Student:
-        """Return the student under the sheet's name, if that has changed."""
+        """Return the student under the sheet's name, if that has changed.
+
+        Raises:
+            GradingError: The sheet seems to number its students differently.
+        """
         row = self.sheet_rows.get(student)
         if not row or self.fits_name(student, row.student):
             return student
@@ -148,9 +152,16 @@ class ClassList:
             return student
         # A sheet from another site gives the same numbers to other people.
         self.find_misnamed(it for it in self.students if it != student)
-        newcomers = self.sheet_rows.keys() - self.students
-        has_moved = any(is_same_name(student.name, it.name) for it in newcomers)
-        return student if has_moved else row.student
+        known = set(self.students)
+        for other, listed in self.sheet_rows.items():
+            is_namesake = other in known and is_same_name(student.name, other.name)
+            if is_same_name(student.name, listed.student.name) and not is_namesake:
+                raise GradingError(
+                    f"The results have {student.label}, but the roster has {listed.student.label}. "
+                    "Check that it is this course's. If these are two students, pass "
+                    f"--forget '{student.number}', then grade all of that student's work again."
+                )
+        return row.student
 
     def list_called(self, text: str) -> list[Student]:
         """Return the students whom `text` may mean."""
