@@ -200,8 +200,8 @@ class Gradebook:
                     notes += _describe_changes(old, new)
                     earlier = self._find_feedback(store, old)
                     file = self._locate_feedback(student, lesson) or earlier
-                    if file and earlier and file.parent.name != earlier.parent.name:
-                        notes.append(f"{earlier} has the student's former name, so delete it.")
+                    if file and earlier and _is_renamed(earlier.parent, file.parent):
+                        notes.append(f"{earlier} has the student's former name, and is outdated.")
                     if file and (self.options.feedback or not is_edited(file)):
                         files[lesson], merged = file, self._link_feedback(merged, file)
                     elif file and (old.work, old.scores) != (new.work, new.scores):
@@ -253,6 +253,11 @@ class Gradebook:
         elif backup := write_feedback(file, cells, result, store):
             return [f"The earlier feedback is now {backup}"]
         return []
+
+
+def _is_renamed(old: Path, new: Path) -> bool:
+    # On macOS and Windows, names that differ in case are one folder.
+    return old.name != new.name and not (new.exists() and new.samefile(old))
 
 
 def _explain_refusal(lesson: str, new: LessonResult, kept: LessonResult) -> str:
