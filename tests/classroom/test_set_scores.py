@@ -126,6 +126,17 @@ def test_output_keeps_the_feedback_outside_its_folder(name, options):
     assert "The cells that you changed" in feedback
 
 
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_set_score_goes_to_the_feedback_folder_that_was_passed(is_copy):
+    before = FEEDBACK.read_bytes()
+    if is_copy:
+        shutil.copytree("feedback", "final")
+    grade(*APPEAL, "--feedback=final")
+    feedback = read_feedback(Path("final/ada", NAME))
+    assert ("Points: 1.5" in feedback, "cells that you changed" in feedback) == (True, is_copy)
+    assert FEEDBACK.read_bytes() == before
+
+
 def test_renamed_output_keeps_its_feedback():
     Path("grades.sqlite").rename("term.sqlite")
     grade(*APPEAL, "--output=term.csv")

@@ -102,7 +102,7 @@ class Gradebook:
                 return
             student, changed, changes = change_scores(store, options)
             files = {
-                lesson: self._find_feedback(store, result) or self._locate_feedback(student, lesson)
+                lesson: self._choose_feedback(store, student, lesson, result)
                 for lesson, result in changed.items()
             }
             if edited := [str(file) for file in files.values() if file and is_edited(file)]:
@@ -234,6 +234,15 @@ class Gradebook:
     def _locate_feedback(self, student: Student, lesson: str) -> Path | None:
         folder, notebook = self.options.feedback, list_graded_lessons().get(lesson)
         return folder / student.label / notebook.name if folder and notebook else None
+
+    def _choose_feedback(
+        self, store: LockedStore, student: Student, lesson: str, result: LessonResult
+    ) -> Path | None:
+        """Return the file for a set score. The one with the verdicts may be under a former name."""
+        file, folder = self._find_feedback(store, result), self.options.feedback
+        if file and (not folder or file.is_relative_to(folder)):
+            return file
+        return self._locate_feedback(student, lesson)
 
     def _link_feedback(self, result: LessonResult, file: Path | None) -> LessonResult:
         # With a relative path, a copy of the store's folder uses its own feedback.
