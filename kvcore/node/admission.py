@@ -36,8 +36,8 @@ _Configuration: TypeAlias = CreateStream | UpdateStream
 class ChangeTracker(Protocol):
     """Tracks unconfirmed changes on the meta leader; implemented by `Confirmations`."""
 
-    def list_changes(self) -> list[Change]:
-        """Return the changes that this leader has not confirmed."""
+    def list_holds(self) -> list[Change]:
+        """Return the changes whose name or subjects may still be in use."""
 
     def explain(self, change: Change) -> ApiError:
         """Return the error for a request that needs what a change frees."""
@@ -82,7 +82,7 @@ class Admission:
     def poll(self) -> None:
         """Propose or reject the waiting requests that need not wait any longer."""
         applied = self._meta.group.applied
-        unconfirmed = {change.index for change in self._list_changes()}
+        unconfirmed = {change.index for change in self._list_holds()}
         due_count = 0
         for request, index in self._take_waiting():
             is_held = index > applied or index in unconfirmed
@@ -147,7 +147,7 @@ class Admission:
 
     def _find_conflict(self, request: _Request, before: StreamConfig | None) -> Change | None:
         """Return a change that frees the name or a new subject, but is not yet confirmed."""
-        name, changes = request.config.name, self._list_changes()
+        name, changes = request.config.name, self._list_holds()
         changes += self._list_proposed_changes(name)
         if isinstance(request.command, CreateStream):
             # An existing stream keeps its name, unless its deletion is already proposed.
@@ -158,8 +158,8 @@ class Admission:
         others = (change for change in changes if added and change.name != name)
         return next((change for change in others if any_overlap(added, change.subjects)), None)
 
-    def _list_changes(self) -> list[Change]:
-        return self._confirmations.list_changes() if self._confirmations else []
+    def _list_holds(self) -> list[Change]:
+        return self._confirmations.list_holds() if self._confirmations else []
 
     def _list_proposed_changes(self, name: str) -> list[Change]:
         """Return what proposed deletions, and edits of other streams, may free. The index is 0."""

@@ -12,6 +12,17 @@ A server is *aware* of a change once it has durably applied it. Holding the entr
 because the server may not know that it is committed. So the leader appends a `Barrier` after the
 commit. Any message with that entry carries the commit index, and a follower writes the entry and
 the change's effects in one batch. Its acknowledgment of the barrier is the proof.
+
+**A dropped subject doesn't wait for a move,** which may never finish: an assigned server can be
+gone, and a learner's Raft never changes its voters. The edit's commit is enough. Every later leader
+has that entry, whoever the voters are (Leader Completeness, Raft §5.4), and applies it before it
+subscribes. It never proposes an older configuration (`streams/assignments.py`), and an earlier
+leader can't commit a later write. The placements must stay on record until the move has finished,
+because a deletion depends on them. So only this leader notes the commit, and the next asks again.
+
+Removing servers can't replace that commit. A removed server may return with its store, win the vote
+of a replica that knows of the edit, and serve the old subjects. After a deletion, no such replica
+remains to vote.
 """
 
 from kvcore import limits
@@ -24,7 +35,7 @@ from kvcore.jetstream.unconfirmed import Change
 from kvcore.limits import Nanos
 from kvcore.node.consensus.meta_log import MetaLog
 from kvcore.node.membership.view import LocalClusterView
-from kvcore.node.routing.protocol import ChangeQuery, ChangeReply
+from kvcore.node.routing.protocol import ChangeQuery, ChangeReply, EditQuery, EditReply
 from kvcore.node.routing.routes import Routes
 from kvcore.node.streams.assignments import needs_update
 from kvcore.node.streams.replicas import StreamReplicas
@@ -48,14 +59,18 @@ class Confirmations:
         self._view = view
         self._barriers: dict[int, int] = {}  # a barrier's log index, by the index of its change
         self._confirmed: set[int] = set()  # the indexes of changes that are about to be forgotten
+        self._edited: set[int] = set()  # those whose edit is committed, while a move is unfinished
         self.deadline: Nanos | None = None  # when to ask the streams' leaders again
 
     def clear(self) -> None:
         """Leave the unconfirmed changes to the next meta leader."""
-        self._barriers, self._confirmed, self.deadline = {}, set(), None
+        self._barriers, self._confirmed, self._edited, self.deadline = {}, set(), set(), None
 
-    def list_changes(self) -> list[Change]:
-        """Return the changes that this leader has not confirmed."""
+    def list_holds(self) -> list[Change]:
+        """Return the changes whose name or subjects may still be in use."""
+        return [change for change in self._list_unconfirmed() if change.index not in self._edited]
+
+    def _list_unconfirmed(self) -> list[Change]:
         changes = self._meta.machine.unconfirmed.values()
         return [change for change in changes if change.index not in self._confirmed]
 
@@ -67,29 +82,33 @@ class Confirmations:
 
     def poll(self) -> None:
         """Propose a barrier for new changes, confirm deletions and send due queries."""
-        changes, now = self.list_changes(), self._clock.now
+        changes, now = self._list_unconfirmed(), self._clock.now
         self._confirmed &= {change.index for change in self._meta.machine.unconfirmed.values()}
+        self._edited &= {change.index for change in changes}
         barrier = self._meta.group.last_index + 1
         self._barriers = {each.index: self._barriers.get(each.index, barrier) for each in changes}
         if barrier in self._barriers.values():
             self._meta.propose(Barrier(), None)
 
-        to_query = []
+        queries: list[tuple[str, ChangeQuery]] = []
         for change in changes:
             assignment = self._find_assignment(change)
             if assignment is None:
                 if not change.may_be_majority(self._list_unaware(change, change.servers)):
                     self._confirm(change)
+                continue
             # A dropped subject needs no barrier, because the stream's log records the edit.
-            elif not (change.placements and self._list_unaware(change, set(assignment.peers))):
-                to_query.append(change)
+            if change.subjects and change.index not in self._edited:
+                queries.append((change.name, EditQuery(change.gid, change.index)))
+            if not (change.placements and self._list_unaware(change, set(assignment.peers))):
+                queries.append((change.name, ChangeQuery(change.gid, change.index)))
 
-        if not to_query:
+        if not queries:
             self.deadline = None
         elif self.deadline is None or self.deadline <= now:
             self.deadline = now + limits.CHANGE_QUERY_INTERVAL_NS
-            for change in to_query:
-                self._send_query(change)
+            for stream, query in queries:
+                self._send_query(stream, query)
 
     def _find_assignment(self, change: Change) -> StreamAssignment | None:
         assignment = self._view.streams().get(change.name)
@@ -111,12 +130,12 @@ class Confirmations:
 
     # -- asking a stream's leader -----------------------------------------------------------
 
-    def _send_query(self, change: Change) -> None:
-        leader, query = self._view.leader_of(change.name), ChangeQuery(change.gid, change.index)
+    def _send_query(self, stream: str, query: ChangeQuery) -> None:
+        leader, is_edit = self._view.leader_of(stream), isinstance(query, EditQuery)
         hello = self._routes.hello(leader)
         if leader == self._view.own:
             self.on_query(leader, query)
-        elif hello is not None and hello.confirms_changes:
+        elif hello is not None and (hello.confirms_edits if is_edit else hello.confirms_changes):
             self._routes.send(leader, query)
 
     def on_query(self, peer: str, query: ChangeQuery) -> None:
@@ -124,11 +143,12 @@ class Confirmations:
         replica = self._replicas.find_by_gid(query.gid)
         if replica is None or not replica.is_serving or self._meta.group.applied < query.index:
             return
-        group, reply = replica.group, ChangeReply(query.gid, query.index)
-        assignment = replica.assignment
-        has_moved = sorted(group.members.voters) == sorted(assignment.peers)
+        group, assignment, is_edit = replica.group, replica.assignment, isinstance(query, EditQuery)
+        reply = (EditReply if is_edit else ChangeReply)(query.gid, query.index)
+        are_voters_assigned = sorted(group.members.voters) == sorted(assignment.peers)
+        has_moved = are_voters_assigned and not group.is_changing_members
         is_configured = not needs_update(assignment, replica.stream, self._meta)
-        if has_moved and is_configured and not group.is_changing_members:
+        if is_configured and (has_moved or is_edit):
             # Confirm leadership first: a newer leader may have moved the stream back.
             is_local = peer == self._view.own
             group.read(lambda: self.on_reply(reply) if is_local else self._routes.send(peer, reply))
@@ -137,5 +157,10 @@ class Confirmations:
         """Confirm a move or an edit, unless another change has followed it."""
         change = self._meta.machine.unconfirmed.get(reply.gid)
         is_awaited = reply.index in self._barriers and reply.index not in self._confirmed
-        if change is not None and change.index == reply.index and is_awaited:
+        if change is None or change.index != reply.index or not is_awaited:
+            return
+        if isinstance(reply, EditReply) and change.placements:
+            self._edited.add(change.index)
+            self._meta.group.wake()  # a request may be waiting for the subjects
+        else:
             self._confirm(change)

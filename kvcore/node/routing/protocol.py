@@ -57,6 +57,7 @@ class Hello(FrozenStruct, tag="hello"):
         members: The meta group's members, while a peer is looking for a cluster to join.
         has_leader: Whether the meta group has a leader, under the same condition.
         confirms_changes: Whether it accepts a `ChangeQuery`, which 0.6.9 doesn't.
+        confirms_edits: Whether it accepts an `EditQuery`, which 0.7.0 doesn't.
     """
 
     name: str
@@ -85,6 +86,7 @@ class Hello(FrozenStruct, tag="hello"):
     members: tuple[str, ...] = ()
     has_leader: bool = False
     confirms_changes: bool = False
+    confirms_edits: bool = False
 
 
 class InterestChange(PackedStruct, tag=1):
@@ -205,7 +207,16 @@ class ChangeReply(PackedStruct, tag=14):
     index: Uint64
 
 
-_MembershipFrame: TypeAlias = LeaveRequest | LeaveReply | LeaderReport | ChangeQuery | ChangeReply
+class EditQuery(ChangeQuery, tag=15):
+    """Asks only whether the configuration is committed, even if a move is unfinished."""
+
+
+class EditReply(ChangeReply, tag=16):
+    """Confirms the configuration of an `EditQuery`, but not the voters."""
+
+
+_ConfirmationFrame: TypeAlias = ChangeQuery | ChangeReply | EditQuery | EditReply
+_MembershipFrame: TypeAlias = LeaveRequest | LeaveReply | LeaderReport | _ConfirmationFrame
 _PackedControlFrame: TypeAlias = StreamsQuery | CopyRequest | CopyReply | _MembershipFrame
 ControlFrame: TypeAlias = _PackedControlFrame | StreamsReply
 
