@@ -52,6 +52,7 @@ ALWAYS_LOGGED_KINDS = (
     "disk",
     "disk-latency",
     "link-latency",
+    "memory",
     "peer-oversize",
 )
 

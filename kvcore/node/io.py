@@ -121,6 +121,12 @@ class DiskSpaceReport(FrozenStruct):
     bytes: int
 
 
+class MemoryReport(FrozenStruct):
+    """Event: the driver found that memory has become low, or is no longer low."""
+
+    is_low: bool
+
+
 class StopMode(Enum):
     """The ways in which an operator can stop a running server."""
 
@@ -153,6 +159,7 @@ Event: TypeAlias = (
     | Synced
     | UsageMeasured
     | DiskSpaceReport
+    | MemoryReport
     | StopRequested
     | ClockSet
 )

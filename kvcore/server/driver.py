@@ -19,7 +19,7 @@ fsync, the driver stops reading from clients until the disk catches up (backpres
 
 A full disk is not fatal. Stores buffer the writes that do not fit and reject fsyncs, so those
 writes are not acknowledged. The node is notified of the free space and rejects requests that need
-more.
+more. It is also notified when memory is low.
 """
 
 import asyncio
@@ -37,6 +37,7 @@ from kvcore.node.io import (
     DiskSpaceReport,
     Effects,
     Event,
+    MemoryReport,
     PeerBehind,
     PeerClosed,
     PeerConnected,
@@ -101,13 +102,14 @@ class SystemClock:
 
 
 class DriverOptions(FrozenStruct):
-    """The fsync policy, the source of process metrics, and whether user code needs a timeout."""
+    """The fsync policy, the sources of process metrics, and whether user code needs a timeout."""
 
     sync: SyncPolicy = "always"
     sync_interval: Nanos = limits.SYNC_INTERVAL_NS
     measure: Callable[[], UsageMeasured] | None = None
     has_custom_code: bool = False
     describe_error: Callable[[Exception], str] = str  # the text that `on_failure` receives
+    is_memory_low: Callable[[Nanos], bool] = lambda _now: False
 
 
 class Driver:
@@ -132,6 +134,8 @@ class Driver:
         self._report_failure = on_failure
         self._sync_interval = options.sync_interval
         self._measure = options.measure
+        self._is_memory_low = options.is_memory_low
+        self._was_memory_low = False
         self._describe_error = options.describe_error
         self._measure_at: Nanos = 0
         self._has_custom_code = options.has_custom_code
@@ -251,6 +255,7 @@ class Driver:
         if not self._scheduled:  # once per iteration
             self._report_clock_step(now)
             self._report_free_space(now)
+            self._report_memory(now)
         self._report_usage(now)
         self._deliver_event(event, now)
 
@@ -286,6 +291,12 @@ class Driver:
         if free_bytes != self._free_bytes:
             self._free_bytes = free_bytes
             self._deliver_event(DiskSpaceReport(free_bytes), now)
+
+    def _report_memory(self, now: Nanos) -> None:
+        """Notify the node if memory has become low, or is no longer low."""
+        if (is_low := self._is_memory_low(now)) != self._was_memory_low:
+            self._was_memory_low = is_low
+            self._deliver_event(MemoryReport(is_low), now)
 
     def _schedule(self) -> None:
         if not self._scheduled:

@@ -23,7 +23,7 @@ IGNORED_KINDS = {
     *("apply", "snapshot-installed", "meta-leader", "stream-leader", "effects-interrupted"),
     *("replica-deleted", "stream-deleted", "lame-duck"),
     # A server logs the consequence of a fault.
-    *("disk", "disk-latency", "link-latency", "stream-reset", "removed-from-cluster"),
+    *("disk", "memory", "disk-latency", "link-latency", "stream-reset", "removed-from-cluster"),
     *("peer-connected", "peer-disconnected", "peer-oversize", "server-refused"),
 }
 EMITTED_KIND = re.compile(

@@ -320,7 +320,7 @@ def check_store(open_store, disk, rng, restarts=4, batches=120):
         del states[matches[-1] + 1 :]
         if isinstance(store, AppendFile):
             assert len(store) == len(recovered)
-            assert store.live_bytes == sum(len(k) + len(v) for k, v in recovered.items())
+            assert store.size_bytes == sum(len(k) + len(v) for k, v in recovered.items())
     store.close()
     return lost, compactions
 

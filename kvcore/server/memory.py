@@ -1,0 +1,101 @@
+"""Detect that the stored messages are about to exhaust the memory that this process may use.
+
+Memory is low when less is free than a margin, which grows with the stored data. The margin is for
+network buffers, for indexes that double in size, and for the work of a purge or a restart.
+
+It also lets writes resume after a purge. Python often keeps the freed memory for reuse, so no more
+is free than before, but the margin has shrunk.
+"""
+
+import os
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+
+import psutil
+
+from kvcore import limits
+from kvcore.limits import MIB, Nanos
+from kvcore.storage.appendfile import AppendFile
+from kvcore.storage.base import Storage
+from kvcore.storage.memory import MemoryStorage
+
+_RECORD_BYTES = 400  # the approximate cost of a record's objects and index entries
+_MEASURE_STEP_BYTES = 1 * MIB  # stored or freed between two measurements
+
+# By the controller's name in /proc/self/cgroup, which version 2 leaves empty: the files with the
+# limit and the usage, and the prefix of the totals in memory.stat.
+_CGROUP_FILES = {
+    "": ("memory.max", "memory.current", ""),
+    "memory": ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
+}
+
+
+def measure_free_bytes(root: Path = Path("/")) -> int:
+    """Return how much more memory this process can get, under the tightest of its limits."""
+    free = [sys.maxsize]
+    for source in (_measure_machine(), _measure_cgroups(root)):
+        with suppress(OSError, psutil.Error):  # only Linux has cgroups, and a sandbox may hide them
+            free.extend(source)
+    return min(free)
+
+
+def _measure_machine() -> Iterator[int]:
+    yield psutil.virtual_memory().available
+    if sys.platform == "linux":  # `ulimit -v` and `ulimit -d`
+        process = psutil.Process()
+        usage = process.memory_info()
+        for kind, used in ((psutil.RLIMIT_AS, usage.vms), (psutil.RLIMIT_DATA, usage.data)):
+            if (limit := process.rlimit(kind)[0]) != psutil.RLIM_INFINITY:
+                yield limit - used
+
+
+def _measure_cgroups(root: Path) -> Iterator[int]:
+    """Yield the free bytes of each limited cgroup that contains this process."""
+    for line in _read(root / "proc/self/cgroup").splitlines():
+        _, controller, path = line.split(":", 2)
+        if controller not in _CGROUP_FILES:
+            continue
+        limit_file, usage_file, prefix = _CGROUP_FILES[controller]
+        own = PurePosixPath(path.lstrip("/"))
+        # A container may be told the host's path for its cgroup, but sees it mounted at the top.
+        for group in (own, *own.parents):
+            folder = root / "sys/fs/cgroup" / controller / group
+            with suppress(FileNotFoundError):
+                if (limit := _read(folder / limit_file)) == "max":
+                    continue
+                used = int(_read(folder / usage_file))
+                stat = dict(map(str.split, _read(folder / "memory.stat").splitlines()))
+                # The usage includes the cache of the log files, which the kernel can evict.
+                cache = (int(stat.get(f"{prefix}{age}_file", 0)) for age in ("active", "inactive"))
+                yield int(limit) - used + sum(cache)
+
+
+def _read(path: Path) -> str:
+    return os.fsdecode(path.read_bytes()).strip()
+
+
+class MemoryMonitor:
+    """Compares the free memory with the size of those stores that keep their values in memory."""
+
+    def __init__(
+        self, stores: Iterable[Storage], measure: Callable[[], int] = measure_free_bytes
+    ) -> None:
+        self._stores = [each for each in stores if isinstance(each, AppendFile | MemoryStorage)]
+        self._measure = measure
+        self._measure_at: Nanos = 0
+        self._stored_bytes = 0  # at the last measurement
+        self._is_low = False
+
+    def is_low(self, now: Nanos) -> bool:
+        """Return whether memory is low. It measures rarely enough to be called for each write."""
+        stored = 0
+        for store in self._stores:
+            stored += store.size_bytes + _RECORD_BYTES * len(store)
+        if now >= self._measure_at or abs(stored - self._stored_bytes) >= _MEASURE_STEP_BYTES:
+            self._measure_at, self._stored_bytes = now + limits.MEASURE_INTERVAL_NS, stored
+            # A small store needs less, so that a lesson works on a laptop that is short of memory.
+            margin = min(stored, limits.MEMORY_MARGIN_BYTES + stored // 4)
+            self._is_low = stored >= _MEASURE_STEP_BYTES and self._measure() < margin
+        return self._is_low
