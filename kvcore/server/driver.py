@@ -109,7 +109,7 @@ class DriverOptions(FrozenStruct):
     measure: Callable[[], UsageMeasured] | None = None
     has_custom_code: bool = False
     describe_error: Callable[[Exception], str] = str  # the text that `on_failure` receives
-    is_memory_low: Callable[[Nanos], bool] = lambda _now: False
+    is_memory_low: Callable[[Nanos, int], bool] = lambda _now, _unsynced_bytes: False
 
 
 class Driver:
@@ -194,6 +194,8 @@ class Driver:
             self._client_bytes[conn] = self._client_bytes.get(conn, 0) + len(data)
             if self._client_bytes[conn] >= limits.MAX_INPUT_PER_ITERATION_BYTES:
                 self.clients.pause(conn)  # keep one busy client from starving the others
+            if self._unsynced_bytes > limits.MAX_UNSYNCED_INPUT_BYTES and not self._is_stopped:
+                self._report_memory(self._clock())  # many clients can fill it in one iteration
 
     def on_client_closed(self, conn: int, reason: str) -> None:
         """Handle the closing of a client's socket by either side."""
@@ -294,7 +296,7 @@ class Driver:
 
     def _report_memory(self, now: Nanos) -> None:
         """Notify the node if memory has become low, or is no longer low."""
-        if (is_low := self._is_memory_low(now)) != self._was_memory_low:
+        if (is_low := self._is_memory_low(now, self._unsynced_bytes)) != self._was_memory_low:
             self._was_memory_low = is_low
             self._deliver_event(MemoryReport(is_low), now)
 

@@ -8,6 +8,7 @@ is free than before, but the margin has shrunk.
 """
 
 import os
+import platform
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -22,7 +23,9 @@ from kvcore.storage.base import Storage
 from kvcore.storage.memory import MemoryStorage
 
 _RECORD_BYTES = 400  # the approximate cost of a record's objects and index entries
-_MEASURE_STEP_BYTES = 1 * MIB  # stored or freed between two measurements
+_MEASURE_STEP_BYTES = 1 * MIB  # received, stored or freed between two measurements
+_INPUT_COPIES = 4  # of a message on its way to the disk, beyond those made when it arrives
+_M_ARENA_MAX = -8  # malloc.h
 
 # By the controller's name in /proc/self/cgroup, which version 2 leaves empty: the files with the
 # limit and the usage, and the prefix of the totals in memory.stat.
@@ -32,11 +35,23 @@ _CGROUP_FILES = {
 }
 
 
+def limit_malloc_arenas() -> None:
+    """Under `ulimit -v`, keep glibc from reserving 64 MiB for each thread, such as RocksDB's."""
+    if sys.platform == "linux" and platform.libc_ver()[0] == "glibc":
+        import ctypes
+        import resource
+
+        if resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY:
+            ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
+
+
 def measure_free_bytes(root: Path = Path("/")) -> int:
     """Return how much more memory this process can get, under the tightest of its limits."""
     free = [sys.maxsize]
     for source in (_measure_machine(), _measure_cgroups(root)):
-        with suppress(OSError, psutil.Error):  # only Linux has cgroups, and a sandbox may hide them
+        # Only Linux has cgroups, and a sandbox may hide or empty their files. psutil raises
+        # RuntimeError on a macOS that is newer than it knows.
+        with suppress(OSError, ValueError, RuntimeError, psutil.Error):
             free.extend(source)
     return min(free)
 
@@ -85,17 +100,22 @@ class MemoryMonitor:
         self._stores = [each for each in stores if isinstance(each, AppendFile | MemoryStorage)]
         self._measure = measure
         self._measure_at: Nanos = 0
-        self._stored_bytes = 0  # at the last measurement
+        self._measured_bytes = 0  # stored and unsynced, at the last measurement
         self._is_low = False
 
-    def is_low(self, now: Nanos) -> bool:
-        """Return whether memory is low. It measures rarely enough to be called for each write."""
+    def is_low(self, now: Nanos, unsynced_bytes: int = 0) -> bool:
+        """Return whether memory is low, with this much client input on its way to the disk.
+
+        It measures rarely enough to be called for each write.
+        """
         stored = 0
         for store in self._stores:
             stored += store.size_bytes + _RECORD_BYTES * len(store)
-        if now >= self._measure_at or abs(stored - self._stored_bytes) >= _MEASURE_STEP_BYTES:
-            self._measure_at, self._stored_bytes = now + limits.MEASURE_INTERVAL_NS, stored
+        total = stored + unsynced_bytes
+        if now >= self._measure_at or abs(total - self._measured_bytes) >= _MEASURE_STEP_BYTES:
+            self._measure_at, self._measured_bytes = now + limits.MEASURE_INTERVAL_NS, total
             # A small store needs less, so that a lesson works on a laptop that is short of memory.
             margin = min(stored, limits.MEMORY_MARGIN_BYTES + stored // 4)
-            self._is_low = stored >= _MEASURE_STEP_BYTES and self._measure() < margin
+            margin += _INPUT_COPIES * unsynced_bytes
+            self._is_low = total >= _MEASURE_STEP_BYTES and self._measure() < margin
         return self._is_low

@@ -2,7 +2,9 @@
 
 import json
 import sys
+from unittest.mock import Mock
 
+import psutil
 import pytest
 
 from kvcore.limits import MIB, SECOND_NS
@@ -44,6 +46,18 @@ def test_free_memory_is_a_cgroups_limit_less_its_usage_without_cache(tmp_path, m
 
 def test_machine_limits_free_memory_without_cgroups(tmp_path):
     assert MIB < measure_free_bytes(tmp_path) < sys.maxsize
+
+
+def test_failed_measurement_is_no_limit(tmp_path, monkeypatch):
+    monkeypatch.setattr(psutil, "virtual_memory", Mock(side_effect=RuntimeError))
+    (tmp_path / "proc/self").mkdir(parents=True)
+    (tmp_path / "proc/self/cgroup").write_text("unknown format", "utf-8")
+    assert measure_free_bytes(tmp_path) == sys.maxsize
+
+
+def test_burst_of_input_counts_before_it_is_stored():
+    monitor = MemoryMonitor([MemoryStorage()], lambda: 100 * MIB)
+    assert [monitor.is_low(0, size * MIB) for size in (10, 50, 0)] == [False, True, False]
 
 
 def test_purge_ends_low_memory_although_none_is_returned_to_the_system():
@@ -115,7 +129,7 @@ def test_real_server_survives_puts_beyond_its_limit():
         assert "low on memory" in error["description"]
         return count
 
-    argv = ["sh", "-c", 'ulimit -v 300000; MALLOC_ARENA_MAX=1 exec "$@"', "sh", *command("kvcore")]
+    argv = ["sh", "-c", 'ulimit -v 300000; exec "$@"', "sh", *command("kvcore")]
     with running("kvcore", argv=argv) as server, RawClient(server.port) as client:
         ask("$JS.API.STREAM.CREATE.large", b'{"name": "large"}')
         count = fill()
@@ -124,4 +138,4 @@ def test_real_server_survives_puts_beyond_its_limit():
         assert fill() > count // 2
         config = b'{"name": "rocks", "metadata": {"kvcore.engine": "rocksdb"}}'
         ask("$JS.API.STREAM.CREATE.rocks", config)
-        assert ask("rocks", bytes(500_000))["seq"] == 1
+        assert [ask("rocks", bytes(500_000))["seq"] for _ in range(100)] == list(range(1, 101))
