@@ -130,7 +130,10 @@ def test_real_server_survives_puts_beyond_its_limit():
         return count
 
     argv = ["sh", "-c", 'ulimit -v 300000; exec "$@"', "sh", *command("kvcore")]
-    with running("kvcore", argv=argv) as server, RawClient(server.port) as client:
+    with (
+        running("kvcore", "--sync", "never", argv=argv) as server,
+        RawClient(server.port) as client,
+    ):
         ask("$JS.API.STREAM.CREATE.large", b'{"name": "large"}')
         count = fill()
         server.wait_for(r"\[WRN\] memory: status low")
