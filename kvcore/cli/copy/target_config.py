@@ -2,8 +2,10 @@
 
 Most fields are copied unchanged, but some would interfere with the copy. Republishing would resend
 every message, limit markers would consume sequence numbers, and a short maximum age would remove
-messages before they are verified. Each copied message also gains a header, which could exceed a
-size limit. These fields are set at the end, in the update that removes the in-progress marker.
+messages before they are verified. A limit could reject a filler, the header that the copy adds, or
+a value stored before the limit was lowered. The subjects may exclude the keys, and the metadata may
+have no space for the in-progress marker. These fields are set in the update that removes it.
+
 Placement and sources refer to the source cluster, so they are skipped with a notice. So is interest
 retention, which would discard the messages, and any setting beyond the limits on a request.
 
@@ -15,12 +17,17 @@ import json
 from kvcore.cli.session import CommandError, JsonResponse
 from kvcore.jetstream.errors import ConfigError
 from kvcore.jetstream.request_limits import read_request
+from kvcore.jetstream.stream.config_rules import ENGINE
+from kvcore.nats.subject import is_subset, overlaps
 
 IN_PROGRESS_KEY = "kvcore.copy"  # in the target's metadata while the copy is unfinished
 _DEFERRED_FIELDS = (
     "max_age",
     "max_msgs",
     "max_bytes",
+    "max_msg_size",
+    "discard_new_per_subject",
+    "no_ack",
     "subject_delete_marker_ttl",
     "republish",
     "subject_transform",
@@ -47,24 +54,32 @@ def check(config: JsonResponse) -> None:
 def build_initial_config(info: JsonResponse, source_id: str, replicas: int | None) -> JsonResponse:
     """Build the target's configuration for the duration of the copy, tagged with `source_id`."""
     skipped = _find_skipped_fields(info)
-    config = {
-        name: value
-        for name, value in info["config"].items()
-        if name not in skipped and name not in _DEFERRED_FIELDS
-    }
-    if "subjects" in skipped:
-        config["subjects"] = [f"$KV.{config['name'].removeprefix('KV_')}.>"]
-    config["metadata"] = {**_get_user_metadata(info), IN_PROGRESS_KEY: source_id}
+    copied = {name: value for name, value in info["config"].items() if name not in skipped}
+    config = build_working_config(copied, source_id)
     config["num_replicas"] = replicas or config["num_replicas"]
     if info["state"]["first_seq"] > 1:
         config["first_seq"] = info["state"]["first_seq"]
     return config
 
 
+def build_working_config(config: JsonResponse, source_id: str) -> JsonResponse:
+    """Return `config` with the marker, and without the settings that could obstruct a copy."""
+    working = {name: value for name, value in config.items() if name not in _DEFERRED_FIELDS}
+    keys = f"$KV.{config['name'].removeprefix('KV_')}.>"
+    subjects = config.get("subjects") or []
+    if not any(is_subset(keys, subject) for subject in subjects):
+        working["subjects"] = [keys, *(it for it in subjects if not overlaps(it, keys))]
+
+    working["metadata"] = {IN_PROGRESS_KEY: source_id}
+    if engine := (config.get("metadata") or {}).get(ENGINE):  # an update can't change it
+        working["metadata"][ENGINE] = engine
+    return working
+
+
 def build_final_config(source: JsonResponse, target: JsonResponse) -> JsonResponse:
     """Build the target's final configuration, with the deferred fields and without the marker."""
     copied = source["config"].keys() - _find_skipped_fields(source).keys()
-    deferred = {name: source["config"][name] for name in _DEFERRED_FIELDS if name in copied}
+    deferred = {name: source["config"][name] for name in copied & {*_DEFERRED_FIELDS, "subjects"}}
     if deferred.get("max_bytes", -1) > 0:  # a limit below the current size would remove messages
         deferred["max_bytes"] = max(deferred["max_bytes"], target["state"]["bytes"])
     return {**target["config"], **deferred, "metadata": _get_user_metadata(source)}
