@@ -17,6 +17,7 @@ import pytest
 from kvcore.cli import limits
 from kvcore.cli.copy import file as backup_file
 from kvcore.cli.copy.file import FileBucket
+from kvcore.cli.copy.header_blocks import spell_ttl
 from kvcore.cli.copy.source import CopiedMessage
 from kvcore.cli.session import CommandError
 from kvcore.limits import MAX_HEADER_BYTES, MAX_PENDING_OUTPUT_BYTES, MAX_SUBJECT_BYTES, SECOND_NS
@@ -27,8 +28,8 @@ ENTRY = {"seq": 4, "time": "1970-01-01T00:00:01Z", "key": "é", "headers": {}, "
 DELETION = ENTRY | {"seq": 6, "headers": {"KV-Operation": "DEL"}, "value": ""}
 TRAILER = {"messages": 2, "last_seq": 7}
 MESSAGES = [
-    CopiedMessage(4, "$KV.b.é", b"\r\n", {}, SECOND_NS),
-    CopiedMessage(6, "$KV.b.é", b"", {"KV-Operation": "DEL"}, SECOND_NS),
+    CopiedMessage(4, "$KV.b.é", b"\r\n", b"", SECOND_NS),
+    CopiedMessage(6, "$KV.b.é", b"", b"NATS/1.0\r\nKV-Operation: DEL\r\n\r\n", SECOND_NS),
 ]
 
 
@@ -97,7 +98,7 @@ UNUSABLE_FILES = {
     "other JSON": (b"[]\n", "is not a backup"),
     "two backups": (CLEAN * 2, "more text after the end"),
     "edited": (CLEAN.replace(b"DEL", b"PUT"), "checksum mismatch"),
-    "newer": (encode({"format": "kvcore copy", "version": 2}), "has version 2 of the format"),
+    "newer": (encode({"format": "kvcore copy", "version": 3}), "has version 3 of the format"),
     "other bucket": (
         encode(HEADER | {"config": CONFIG | {"name": "KV_c"}}, TRAILER),
         "contains the bucket c, not b",
@@ -146,6 +147,13 @@ def test_skips_revisions_that_were_replaced_during_the_backup(read, settings, he
     assert [message.seq for message in messages] == expected
 
 
+def test_skips_revisions_that_a_wildcard_purge_replaced_during_the_backup(read):
+    entries = [ENTRY | {"seq": seq, "key": key} for seq, key in enumerate(("a.1", "b", "a.*"), 3)]
+    entries[-1]["headers"] = {"Nats-Rollup": "sub"}
+    header = HEADER | {"config": CONFIG | {"allow_rollup_hdrs": True}}
+    assert [message.seq for message in read(encode(header, *entries, TRAILER))[2]] == [4, 5]
+
+
 @pytest.mark.parametrize(
     ("limit", "cause"),
     [("MAX_ENCODED_MESSAGE_BYTES", "line 2 has more than"), ("MAX_BACKUP_FIELDS_BYTES", "line 2")],
@@ -180,5 +188,16 @@ def test_restore_reads_only_the_file_that_it_verified(read, tmp_path):
     [("90", 90), ("1m30s", 90), ("NEVER", None), ("00", None), ("", None), ("9" * 18, 9223372036)],
 )
 def test_ttl_header_is_read_as_the_server_reads_it(text, seconds):
-    message = CopiedMessage(1, "k", b"", {"Nats-TTL": text}, 0)
+    message = CopiedMessage(1, "k", b"", f"NATS/1.0\r\nNats-TTL: {text}\r\n\r\n".encode(), 0)
     assert message.ttl == (seconds and seconds * SECOND_NS)
+
+
+@pytest.mark.parametrize(
+    ("original", "seconds_left", "expected"),
+    [(" 10m", 50, " 50s"), (" 1h", 999, "999"), (" 1h", 1801, "31m"), ("2h", 1801, "1h")],
+)
+def test_remaining_ttl_is_rounded_up_only_to_fit(original, seconds_left, expected):
+    block = b"NATS/1.0\r\nNats-TTL:%s\r\nNats-TTL: 5s\r\n\r\n"
+    stored = block % original.encode()
+    blocks = spell_ttl(stored, seconds_left * SECOND_NS - 1)
+    assert next(it for it in blocks if len(it) <= len(stored)) == block % expected.encode()

@@ -8,22 +8,26 @@ that the source has since dropped because of new writes or its maximum age. Thes
 `expired`, not as mismatches.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AsyncExitStack, aclosing
 from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from kvcore.cli.copy.header_blocks import (
+    find_ttl,
+    keep_publishable,
+    to_comparable,
+    with_standard_spacing,
+)
 from kvcore.cli.session import CommandError, JsonResponse
-from kvcore.jetstream.stream.publish_headers import read_ttl
 from kvcore.limits import MAX_DURATION_NS, SECOND_NS, Nanos
 from kvcore.structs import FrozenStruct
 
 MAX_REPORTED_DIFFERENCES = 5
 GAP_KEY = "kvcore-copy-gap"
 _GRACE_NS = 3 * SECOND_NS  # for rounding and for differences between the clocks
-_HEADER_SETTINGS = {"Nats-TTL": "allow_msg_ttl", "Nats-Rollup": "allow_rollup_hdrs"}
 
 
 class CopiedMessage(FrozenStruct):
@@ -32,28 +36,24 @@ class CopiedMessage(FrozenStruct):
     seq: int
     subject: str
     data: bytes
-    headers: Mapping[str, str]
+    header: bytes
     timestamp: Nanos
 
-    @property
-    def kept_headers(self) -> Mapping[str, str]:
-        """The headers to copy: all except those that describe how the message was published."""
-        return {
-            name: value
-            for name, value in self.headers.items()
-            if not name.startswith(("Nats-Expected-", "Nats-Batch-"))
-            and name not in ("Nats-Msg-Id", "Nats-Stream-Source")
-        }
+    def to_publishable(self, config: JsonResponse) -> "CopiedMessage":
+        """Return the message without the headers that can't be published to such a stream."""
+        header = keep_publishable(self.header, config)
+        return self if header == self.header else replace(self, header=header)
 
     @property
     def ttl(self) -> Nanos | None:
         """The per-message TTL in nanoseconds, or None."""
-        seconds = read_ttl(self.headers.get("Nats-TTL", "").encode()) or 0
+        seconds = find_ttl(self.header) or 0
         return min(seconds, MAX_DURATION_NS // SECOND_NS) * SECOND_NS if seconds > 0 else None
 
     def get_remaining_ttl(self, now: Nanos) -> Nanos | None:
         """Return the nanoseconds left of the per-message TTL, or None if there is no TTL."""
-        return None if self.ttl is None else self.timestamp + self.ttl - now
+        ttl = self.ttl
+        return None if ttl is None else ttl - max(now - self.timestamp, 0)  # clocks can differ
 
 
 class Source(Protocol):
@@ -72,8 +72,8 @@ class Source(Protocol):
         """The source's identifier, stored in the target's metadata until the copy finishes."""
 
     @property
-    def largest_value_bytes(self) -> int:
-        """The size of the largest value to copy, or 0 if that isn't known in advance."""
+    def largest_message_bytes(self) -> int:
+        """The size of the largest value with its headers, or 0 if it isn't known in advance."""
 
     async def open(self, stack: AsyncExitStack) -> None:
         """Connect to the server or verify the file, registering any cleanup on `stack`."""
@@ -89,20 +89,15 @@ class Source(Protocol):
 
 
 async def read_publishable(source: Source, start: int) -> AsyncGenerator[CopiedMessage, None]:
-    """Yield the messages from `start` onward, without the headers that the bucket has disabled.
-
-    A stream stores such headers from its sources and ignores them, but rejects them in a publish.
-    """
+    """Yield the messages from `start` onward, with the headers that a copy keeps."""
     config = source.info["config"]
-    disabled = {name for name, setting in _HEADER_SETTINGS.items() if not config.get(setting)}
     async with aclosing(source.messages(start)) as messages:
         async for message in messages:
-            headers = {name: text for name, text in message.headers.items() if name not in disabled}
-            yield replace(message, headers=headers)
+            yield message.to_publishable(config)
 
 
 def check_key(message: CopiedMessage) -> None:
-    """Raise `CommandError` if nats-py can't publish the key, or it is reserved for fillers."""
+    """Raise `CommandError` if the key is not UTF-8, or is reserved for fillers."""
     try:
         message.subject.encode()
     except UnicodeEncodeError as error:
@@ -187,9 +182,9 @@ def _find_difference(original: CopiedMessage, copied: CopiedMessage) -> str:
         return "key"
     if original.data != copied.data:
         return "value"
-    left, right = dict(original.kept_headers), dict(copied.kept_headers)
+    if original.header == copied.header:
+        return ""
     if (original.ttl is None) != (copied.ttl is None):
         return "time to live"
-    left.pop("Nats-TTL", None)
-    right.pop("Nats-TTL", None)
+    left, right = (with_standard_spacing(to_comparable(it.header)) for it in (original, copied))
     return "header" if left != right else ""
