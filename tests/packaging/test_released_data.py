@@ -10,6 +10,9 @@
 
 Each TTL and ack wait has either passed or lasts a century, so today's date doesn't matter.
 
+`backups-0.7.0.zip` has seven backups that this release wrote but could not restore, and one that it
+could, with the script that wrote them.
+
 `grades-0.7.0.zip` has that release's results for a Canvas class and a Moodle assignment, with the
 script that wrote them.
 """
@@ -24,6 +27,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import asdict
+from nats.aio.client import Client
 
 from kvcore.classroom.running import runners
 from kvcore.classroom.submissions import Submission, list_files
@@ -106,6 +110,31 @@ def test_backup_restores_every_revision(expected):
     ):
         assert app(["copy", "--from", "config.kvcopy", "--to", server.url, "config"]) == 0
         compare_replies(client, expected["backup"], drop_restore_time)
+
+
+@pytest.mark.slow
+def test_backups_at_a_limit_restore_whole(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    shutil.unpack_archive(ARCHIVE.with_name("backups-0.7.0.zip"))
+    paths = list(tmp_path.glob("*.kvcopy"))
+    assert len(paths) == 8
+    with servers.running("kvcore") as server:
+        for path in paths:
+            assert app(["copy", "--from", path.name, "--to", server.url, path.stem]) == 0
+            assert app(["copy", "--from", server.url, "--to", "new", path.stem, "--force"]) == 0
+            assert read_backup(Path("new")) == read_backup(path)
+
+
+def read_backup(path):
+    """Return the settings, the last revision and the messages, without what a restore changes."""
+    start, *entries, end, _ = map(json.loads, path.read_bytes().splitlines())
+    for entry in entries:
+        block = base64.b64decode(entry.pop("block", ""))
+        entry["headers"] |= Client._parse_header_lines(block)  # as that release read them
+        entry["headers"].pop("Nats-Expected-Last-Sequence", None)
+        entry["has_ttl"] = bool(entry["headers"].pop("Nats-TTL", None))
+        del entry["time"]
+    return start["config"] | {"first_seq": 0, "metadata": {}}, entries, end
 
 
 @pytest.fixture
