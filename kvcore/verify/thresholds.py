@@ -53,6 +53,8 @@ SMALL_VALUES: Mapping[str, tuple[int, ...]] = {
     "limits.MAX_SEARCHED_PER_STEP": (1, 2, 5),
     "limits.MAX_SEARCHED_PER_ITERATION": (1, 4),
     "jetstream.consumer.backlog.CHUNK_LENGTH": (1, 3),
+    "jetstream.consumer.backlog._MAX_OFFSET": (2, 40),
+    "jetstream.consumer.backlog._OFFSET_BITS": (1, 2),
     "jetstream.consumer.backlog._SCAN_RATIO": (0, 1),
     "jetstream.consumer.backlog._SHRINK_INTERVAL": (2,),
     "jetstream.consumer.registry._SLACK_COUNT": (0,),

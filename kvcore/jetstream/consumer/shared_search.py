@@ -6,14 +6,13 @@ scan. It runs backward, only as far as some watch needs, and records the matches
 The results stay valid, because sequences are never reused.
 """
 
-from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import groupby, islice
-from operator import neg
 
 from kvcore import limits
+from kvcore.jetstream.consumer.backlog import Backlog
 from kvcore.jetstream.stream.messages import Messages
 from kvcore.nats.interest import Interest
 
@@ -21,13 +20,13 @@ _FEW_SUBJECTS_COUNT = 256  # the subject index finds this many faster than a sca
 
 
 class _Matches:
-    """The sequences that match one filter, descending, in the form that the subject trie stores."""
+    """The matches of one filter, in the form that the subject trie stores."""
 
     queue = ""
 
     def __init__(self, subject: str) -> None:
         self.subject = subject
-        self.seqs = array("Q")
+        self.distances = Backlog()  # from the scan's `last_seq`, so that they ascend
 
 
 class _Scan:
@@ -47,17 +46,20 @@ class _Scan:
         self.first_seq, chunk = next(self._chunks, (0, ()))
         for seq, subject in chunk:
             for matches in self._trie.match(subject).plain:
-                matches.seqs.append(seq)
+                matches.distances.append(self.last_seq - seq)
+
+    def _to_seqs(self, distances: Iterable[int]) -> Iterator[int]:
+        return (self.last_seq - distance for distance in distances)
 
     def find_newest(self, filters: Sequence[str], messages: Messages) -> int:
         """Return the highest match so far whose message still exists, or 0."""
-        runs = [self.matches[subject].seqs for subject in filters]
+        runs = [self._to_seqs(self.matches[subject].distances) for subject in filters]
         return max(next(filter(messages.__contains__, seqs), 0) for seqs in runs)
 
     def iter_from(self, filters: Sequence[str], from_seq: int) -> Iterator[int]:
         """Iterate over the matches from `from_seq` onward, ascending."""
-        runs = [self.matches[subject].seqs for subject in filters]
-        tails = [reversed(seqs[: bisect_right(seqs, -from_seq, key=neg)]) for seqs in runs]
+        runs = [self.matches[subject].distances for subject in filters]
+        tails = [self._to_seqs(run.iter_down_from(self.last_seq - from_seq)) for run in runs]
         return (seq for seq, _ in groupby(merge(*tails)))  # filters may overlap
 
 
