@@ -1,9 +1,11 @@
 """The meta state machine: stream names, subjects, quotas and replica placement."""
 
 import json
+from random import Random
 
 import pytest
 
+from kvcore.jetstream import subject_owners
 from kvcore.jetstream.commands import (
     AssignPeers,
     CreateStream,
@@ -22,6 +24,7 @@ from kvcore.jetstream.stream.outcome import (
     StreamMoved,
     StreamUpdated,
 )
+from kvcore.nats.subject import any_overlap
 from kvcore.storage import keys
 from kvcore.storage.memory import MemoryStorage
 from kvcore.storage.overlay import Overlay
@@ -64,6 +67,34 @@ def test_stream_gets_a_group_of_its_own():
     assert isinstance(second, StreamCreated)
     assert first.assignment.created == 100
     assert len({keys.META_GID, first.assignment.gid, second.assignment.gid}) == 3
+
+
+def test_overlap_check_agrees_with_comparing_all_streams():
+    rig, random = MetaRig(), Random(1)
+    patterns = ["a", "a.b", "a.b.c", "a.b.>", "a.c.*", "a.*", "a.>", "*.c.d", "b.c.d", "b.b", "*"]
+    for step in range(400):
+        name, subjects = random.choice("ABCD"), [random.choice(patterns), f"x.{step % 7}"]
+        streams = rig.meta.streams
+        taken = [each for key in streams if key != name for each in streams[key].config.subjects]
+        apply = rig.update if name in streams else rig.create
+        result = apply(name, subjects=subjects, no_ack=True)
+        assert isinstance(result, CommandRejected) == any_overlap(subjects, taken)
+        rig.delete(random.choice("ABCDEFGH"))
+        if step % 50 == 20:
+            rig.meta.restore()
+        elif step % 50 == 40:
+            rig.records.delete_range(*keys.consumers(keys.META_GID))
+            rig.meta.wipe()
+            rig.delete("Z")
+
+
+def test_overlap_check_skips_other_buckets(monkeypatch):
+    rig, compared = MetaRig(), []
+    monkeypatch.setattr(subject_owners, "any_overlap", lambda _, taken: compared.extend(taken))
+    for name in "ABC":
+        rig.create(name, subjects=[f"$KV.{name}.>"])
+    rig.update("A", subjects=["$KV.B.x"])
+    assert compared == ["$KV.B.>"]
 
 
 def test_group_id_is_never_used_twice():

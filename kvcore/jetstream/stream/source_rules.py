@@ -10,7 +10,7 @@ Origins in other domains, user-supplied consumers, and mapping functions other t
 not supported.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import cast
 
 from kvcore import limits
@@ -149,7 +149,7 @@ def find_unsupported_field(config: StreamConfig) -> str:
     return ""
 
 
-def forms_cycle(config: StreamConfig, others: Mapping[str, StreamConfig]) -> bool:
+def forms_cycle(config: StreamConfig, get_config: Callable[[str], StreamConfig | None]) -> bool:
     """Return whether the stream would directly or indirectly source from itself."""
     visited = {config.name: config}
     stack = [config]
@@ -157,7 +157,7 @@ def forms_cycle(config: StreamConfig, others: Mapping[str, StreamConfig]) -> boo
         for origin in origins_of(stack.pop()):
             if origin.name == config.name:
                 return True
-            upstream = others.get(origin.name)
+            upstream = get_config(origin.name)
             if upstream is not None and upstream.name not in visited:
                 visited[upstream.name] = upstream
                 stack.append(upstream)
