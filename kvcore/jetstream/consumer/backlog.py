@@ -13,7 +13,7 @@ Unlike lists, integers and arrays add no work for the garbage collector.
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, compress
+from itertools import accumulate, chain, islice
 from typing import TypeAlias
 
 CHUNK_LENGTH = 1024
@@ -44,8 +44,10 @@ def _pack(floor: int, seqs: Sequence[int]) -> _Chunk:
 def _unpack(floor: int, chunk: _Chunk) -> Iterator[int]:
     if not isinstance(chunk, int):
         return (floor + offset for offset in chunk)
-    bits = f"{chunk:b}".encode().replace(b"0", b"\0")[::-1]
-    return compress(range(floor, floor + len(bits)), bits)
+
+    # Split after each set bit. The lengths are then the gaps, and no loop visits the zeros.
+    gaps = map(len, f"{chunk:b}"[::-1].replace("1", "\n").splitlines(keepends=True))
+    return islice(accumulate(gaps, initial=floor - 1), 1, None)
 
 
 def _shrink(chunk: _Chunk) -> _Chunk:
