@@ -5,10 +5,13 @@ Cost is measured in executed lines of Python, which unlike time is the same in e
 
 import sys
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from kvcore.limits import SECOND_NS
+from kvcore.node.membership.meta_leader import MetaLeader
+from tests.support.cluster_harness import ClusterHarness
 from tests.support.node_harness import NodeHarness, bucket_config
 
 
@@ -114,3 +117,14 @@ def test_cost_of_a_pattern_list_and_its_replay_is_linear(name, seed):
         return count_lines(create_and_restart, build_server())
 
     assert count(128) < 4.4 * count(32)
+
+
+def test_meta_leader_checks_all_placements_once_per_change():
+    servers = ClusterHarness(3)
+    servers.wait(1)
+    with patch.object(
+        MetaLeader, "_place_streams", autospec=True, side_effect=MetaLeader._place_streams
+    ) as place_streams:
+        servers.create("b")
+        servers.wait(1)
+    assert place_streams.call_count == 1
