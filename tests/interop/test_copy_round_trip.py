@@ -81,9 +81,8 @@ LARGE_WRITES = [
     *(("k" * (MAX_CONTROL_LINE_BYTES - spare), b"", b"v") for spare in (8, 42, 44)),
 ]
 # These apply to one publish, so a copy omits them.
-INSTRUCTION = re.compile(
-    rb"\r\nNats-(Expected-[\w-]+|Msg-Id|Trace-\w+|Request-Info|Schedule[\w-]+):[^\r]*"
-)
+INSTRUCTION = re.compile(rb"\r\nNats-(Expected-[\w-]+|Msg-Id):[^\r]*")
+NATS_SERVER_INSTRUCTION = re.compile(rb"\r\nNats-(Trace-\w+|Request-Info|Schedule[\w-]+):[^\r]*")
 
 
 @pytest.fixture(scope="module")
@@ -170,6 +169,7 @@ def check_round_trip(request, get_server, tmp_path):
         if target.kind == "nats-server":  # it doesn't store a status
             for message in messages:
                 message[2] = re.sub(rb"\ANATS/1.0 [^\r]*", b"NATS/1.0", message[2])
+                message[2] = NATS_SERVER_INSTRUCTION.sub(b"", message[2])
         assert restored == (config, last, messages)
         return json.loads((tmp_path / "b").read_bytes().partition(b"\n")[0])["version"]
 

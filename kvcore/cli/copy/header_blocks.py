@@ -21,6 +21,9 @@ _INSTRUCTIONS = (
     b"Nats-Msg-Id:",
     b"Nats-Stream-Source:",
     b"Nats-Incr:",
+)
+# kvcore stores these like any other header.
+_NATS_SERVER_INSTRUCTIONS = (
     b"Nats-Scheduler:",
     b"Nats-Schedule-Next:",
     b"Nats-Trace-Dest:",
@@ -44,7 +47,7 @@ def find_rollup(block: bytes) -> str:
     return (find(block, ROLLUP) or "").lower()
 
 
-def keep_publishable(block: bytes, config: JsonResponse) -> bytes:
+def keep_publishable(block: bytes, config: JsonResponse, *, for_kvcore: bool) -> bytes:
     """Remove the instructions for the original publish, and those that the stream would reject.
 
     A stream stores the latter from its sources, or from before it was edited or sealed.
@@ -52,7 +55,7 @@ def keep_publishable(block: bytes, config: JsonResponse) -> bytes:
     if b"Nats-" not in block:
         return block
 
-    removed = [*_INSTRUCTIONS]
+    removed = [*_INSTRUCTIONS, *(() if for_kvcore else _NATS_SERVER_INSTRUCTIONS)]
     if not config.get("allow_msg_ttl") or find_ttl(block) is None:
         removed.append(b"Nats-TTL:")
     if not config.get("allow_rollup_hdrs") or find_rollup(block) not in ("", "sub", "all"):

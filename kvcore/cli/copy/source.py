@@ -39,9 +39,9 @@ class CopiedMessage(FrozenStruct):
     header: bytes
     timestamp: Nanos
 
-    def to_publishable(self, config: JsonResponse) -> "CopiedMessage":
+    def to_publishable(self, config: JsonResponse, *, for_kvcore: bool) -> "CopiedMessage":
         """Return the message without the headers that can't be published to such a stream."""
-        header = keep_publishable(self.header, config)
+        header = keep_publishable(self.header, config, for_kvcore=for_kvcore)
         return self if header == self.header else replace(self, header=header)
 
     @property
@@ -88,12 +88,14 @@ class Source(Protocol):
         """Yield the messages from sequence `start` onward."""
 
 
-async def read_publishable(source: Source, start: int) -> AsyncGenerator[CopiedMessage, None]:
+async def read_publishable(
+    source: Source, start: int, *, for_kvcore: bool
+) -> AsyncGenerator[CopiedMessage, None]:
     """Yield the messages from `start` onward, with the headers that a copy keeps."""
     config = source.info["config"]
     async with aclosing(source.messages(start)) as messages:
         async for message in messages:
-            yield message.to_publishable(config)
+            yield message.to_publishable(config, for_kvcore=for_kvcore)
 
 
 def check_key(message: CopiedMessage) -> None:
