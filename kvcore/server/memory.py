@@ -38,11 +38,13 @@ _CGROUP_FILES = {
 def limit_malloc_arenas() -> None:
     """Under `ulimit -v`, keep glibc from reserving 64 MiB for each thread, such as RocksDB's."""
     if sys.platform == "linux" and platform.libc_ver()[0] == "glibc":
-        import ctypes
         import resource
 
         if resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY:
-            ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
+            with suppress(ImportError):  # Python can be built without ctypes
+                import ctypes
+
+                ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
 
 
 def measure_free_bytes(root: Path = Path("/")) -> int:
