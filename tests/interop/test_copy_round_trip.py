@@ -187,6 +187,21 @@ def test_restores_every_header_and_the_largest_messages(check_round_trip):
     assert check_round_trip({"max_msgs_per_subject": -1}, writes + LARGE_WRITES) == 2
 
 
+@pytest.mark.parametrize("kind", ["kvcore", "nats-server"])
+def test_copy_needs_no_subject_of_another_stream(get_server, tmp_path, kind):
+    server, file = get_server(kind), str(tmp_path / "b")
+    with connect(server) as client:
+        writes = [(key, b"", b"v") for key in ("eu.a", "eu.b", "old")]
+        fill_bucket(client, {}, [*writes, "eu.b", {"subjects": ["$KV.b.eu.>"]}])
+        before = read_bucket(client)
+        client.api("STREAM.CREATE.us", {"name": "us", "subjects": ["$KV.b.us.>"]})
+        assert app(["copy", "--from", server.url, "--to", file, "b"]) == 0
+        client.api("STREAM.DELETE.KV_b")
+        status = app(["copy", "--from", file, "--to", server.url, "b"])
+        assert client.api("STREAM.DELETE.us")["success"]
+        assert (status, read_bucket(client)) == (0, before)
+
+
 def test_backup_needs_version_2_only_if_a_dict_would_lose_something():
     assert [it for it in HEADERS if _encode_headers(it)[1] == 2] == VERSION_2_HEADERS
 

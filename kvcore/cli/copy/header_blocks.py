@@ -93,6 +93,11 @@ def with_standard_spacing(block: bytes) -> bytes:
     return _SEPARATOR.sub(rb"\1: ", block)
 
 
+def without_spacing(block: bytes) -> bytes:
+    """Remove the spaces after each name's colon."""
+    return _SEPARATOR.sub(rb"\1:", block)
+
+
 def to_comparable(block: bytes) -> bytes:
     """Remove the TTL, which a copy rewrites, and the status, which nats-server doesn't store."""
     if not block:

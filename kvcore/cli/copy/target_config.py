@@ -3,8 +3,9 @@
 Most fields are copied unchanged, but some would interfere with the copy. Republishing would resend
 every message, limit markers would consume sequence numbers, and a short maximum age would remove
 messages before they are verified. A limit could reject a filler, the header that the copy adds, or
-a value stored before the limit was lowered. The subjects may exclude the keys, and the metadata may
-have no space for the in-progress marker. These fields are set in the update that removes it.
+a value stored before the limit was lowered. The metadata may have no space for the in-progress
+marker. These fields are set in the update that removes it, and so are the subjects, to which the
+copy may have added.
 
 Placement and sources refer to the source cluster, so they are skipped with a notice. So is interest
 retention, which would discard the messages, and any setting beyond the limits on a request.
@@ -18,16 +19,15 @@ from kvcore.cli.session import CommandError, JsonResponse
 from kvcore.jetstream.errors import ConfigError
 from kvcore.jetstream.request_limits import read_request
 from kvcore.jetstream.stream.config_rules import ENGINE
-from kvcore.nats.subject import is_subset, overlaps
 
 IN_PROGRESS_KEY = "kvcore.copy"  # in the target's metadata while the copy is unfinished
+# 0.7.0 set these at the start, so its unfinished copy may have stopped because of them.
+_OBSTRUCTIONS = {"max_msg_size": -1, "discard_new_per_subject": False, "no_ack": False}
 _DEFERRED_FIELDS = (
+    *_OBSTRUCTIONS,
     "max_age",
     "max_msgs",
     "max_bytes",
-    "max_msg_size",
-    "discard_new_per_subject",
-    "no_ack",
     "subject_delete_marker_ttl",
     "republish",
     "subject_transform",
@@ -54,26 +54,23 @@ def check(config: JsonResponse) -> None:
 def build_initial_config(info: JsonResponse, source_id: str, replicas: int | None) -> JsonResponse:
     """Build the target's configuration for the duration of the copy, tagged with `source_id`."""
     skipped = _find_skipped_fields(info)
-    copied = {name: value for name, value in info["config"].items() if name not in skipped}
-    config = build_working_config(copied, source_id)
+    omitted = {*skipped, *_DEFERRED_FIELDS}
+    config = {name: value for name, value in info["config"].items() if name not in omitted}
+    config["metadata"] = {IN_PROGRESS_KEY: source_id}
+    if engine := _get_user_metadata(info).get(ENGINE):  # an update can't change it
+        config["metadata"][ENGINE] = engine
+    if "subjects" in skipped:
+        config["subjects"] = [f"$KV.{config['name'].removeprefix('KV_')}.>"]
     config["num_replicas"] = replicas or config["num_replicas"]
     if info["state"]["first_seq"] > 1:
         config["first_seq"] = info["state"]["first_seq"]
     return config
 
 
-def build_working_config(config: JsonResponse, source_id: str) -> JsonResponse:
-    """Return `config` with the marker, and without the settings that could obstruct a copy."""
-    working = {name: value for name, value in config.items() if name not in _DEFERRED_FIELDS}
-    keys = f"$KV.{config['name'].removeprefix('KV_')}.>"
-    subjects = config.get("subjects") or []
-    if not any(is_subset(keys, subject) for subject in subjects):
-        working["subjects"] = [keys, *(it for it in subjects if not overlaps(it, keys))]
-
-    working["metadata"] = {IN_PROGRESS_KEY: source_id}
-    if engine := (config.get("metadata") or {}).get(ENGINE):  # an update can't change it
-        working["metadata"][ENGINE] = engine
-    return working
+def build_resumed_config(config: JsonResponse) -> JsonResponse | None:
+    """Return the configuration that an unfinished copy needs, or None if it has that already."""
+    changes = {name: off for name, off in _OBSTRUCTIONS.items() if config.get(name, off) != off}
+    return config | changes if changes else None
 
 
 def build_final_config(source: JsonResponse, target: JsonResponse) -> JsonResponse:
