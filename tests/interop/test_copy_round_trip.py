@@ -191,7 +191,8 @@ def test_restores_every_header_and_the_largest_messages(check_round_trip):
 def test_copy_needs_no_subject_of_another_stream(get_server, tmp_path, kind):
     server, file = get_server(kind), str(tmp_path / "b")
     with connect(server) as client:
-        writes = [(key, b"", b"v") for key in ("eu.a", "eu.b", "old")]
+        keys = ("eu.a", "eu.b", "flat", "old.a", "old.*", *(f"old.{n}" for n in range(300)))
+        writes = [(key, b"", b"v") for key in keys]
         fill_bucket(client, {}, [*writes, "eu.b", {"subjects": ["$KV.b.eu.>"]}])
         before = read_bucket(client)
         client.api("STREAM.CREATE.us", {"name": "us", "subjects": ["$KV.b.us.>"]})

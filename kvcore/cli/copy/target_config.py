@@ -59,7 +59,7 @@ def build_initial_config(info: JsonResponse, source_id: str, replicas: int | Non
     config["metadata"] = {IN_PROGRESS_KEY: source_id}
     if engine := _get_user_metadata(info).get(ENGINE):  # an update can't change it
         config["metadata"][ENGINE] = engine
-    if "subjects" in skipped:
+    if not config.get("subjects"):
         config["subjects"] = [f"$KV.{config['name'].removeprefix('KV_')}.>"]
     config["num_replicas"] = replicas or config["num_replicas"]
     if info["state"]["first_seq"] > 1:
