@@ -23,7 +23,8 @@ from kvcore.storage.base import Storage
 from kvcore.storage.memory import MemoryStorage
 
 _RECORD_BYTES = 400  # the approximate cost of a record's objects and index entries
-_MEASURE_STEP_BYTES = 1 * MIB  # received, stored or freed between two measurements
+_MIN_STEP_BYTES = 1 * MIB  # received, stored or freed between two measurements
+_STEPS_COUNT = 32  # measurements on the way to the margin, which other servers may approach too
 _INPUT_COPIES = 4  # of a message on its way to the disk, beyond those made when it arrives
 _M_ARENA_MAX = -8  # malloc.h
 
@@ -103,7 +104,7 @@ class MemoryMonitor:
         self._measure = measure
         self._measure_at: Nanos = 0
         self._measured_bytes = 0  # stored and unsynced, at the last measurement
-        self._is_low = False
+        self._spare_bytes = 0  # free beyond the margin, at the last measurement
 
     def is_low(self, now: Nanos, unsynced_bytes: int = 0) -> bool:
         """Return whether memory is low, with this much client input on its way to the disk.
@@ -114,10 +115,11 @@ class MemoryMonitor:
         for store in self._stores:
             stored += store.size_bytes + _RECORD_BYTES * len(store)
         total = stored + unsynced_bytes
-        if now >= self._measure_at or abs(total - self._measured_bytes) >= _MEASURE_STEP_BYTES:
+        step = max(self._spare_bytes // _STEPS_COUNT, _MIN_STEP_BYTES)
+        if now >= self._measure_at or abs(total - self._measured_bytes) >= step:
             self._measure_at, self._measured_bytes = now + limits.MEASURE_INTERVAL_NS, total
             # A small store needs less, so that a lesson works on a laptop that is short of memory.
             margin = min(stored, limits.MEMORY_MARGIN_BYTES + stored // 4)
             margin += _INPUT_COPIES * unsynced_bytes
-            self._is_low = total >= _MEASURE_STEP_BYTES and self._measure() < margin
-        return self._is_low
+            self._spare_bytes = self._measure() - margin if total >= _MIN_STEP_BYTES else 0
+        return self._spare_bytes < 0

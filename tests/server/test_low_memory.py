@@ -60,6 +60,13 @@ def test_burst_of_input_counts_before_it_is_stored():
     assert [monitor.is_low(0, size * MIB) for size in (10, 50, 0)] == [False, True, False]
 
 
+def test_measures_rarely_while_memory_is_plentiful():
+    measure = Mock(return_value=10_000 * MIB)
+    monitor = MemoryMonitor([], measure)
+    assert not any(monitor.is_low(0, size * MIB) for size in range(100))
+    assert measure.call_count == 1
+
+
 def test_purge_ends_low_memory_although_none_is_returned_to_the_system():
     store, free_bytes = MemoryStorage(), [0]
     monitor = MemoryMonitor([store], lambda: free_bytes[0])
