@@ -11,6 +11,7 @@ import pytest
 
 from kvcore.cli.app import app
 from kvcore.cli.copy.file import _encode_headers
+from kvcore.cli.copy.target_config import build_final_config
 from kvcore.jetstream.stream.config_rules import METADATA_BYTES
 from kvcore.limits import MAX_CONTROL_LINE_BYTES, MAX_HEADER_BYTES, MIB, SECOND_NS
 from tests.support.limited_proxy import limited_proxy
@@ -201,6 +202,12 @@ def test_copy_needs_no_subject_of_another_stream(get_server, tmp_path, kind):
         status = app(["copy", "--from", file, "--to", server.url, "b"])
         assert client.api("STREAM.DELETE.us")["success"]
         assert (status, read_bucket(client)) == (0, before)
+
+
+def test_copy_keeps_no_subject_that_it_added():
+    source = {"config": {"name": "KV_b", "sources": [{"name": "KV_a"}]}, "state": {}}
+    target = {"config": {"name": "KV_b", "subjects": ["KV_b", "$KV.a.k"]}}
+    assert build_final_config(source, target)["subjects"] == ["KV_b"]
 
 
 def test_backup_needs_version_2_only_if_a_dict_would_lose_something():

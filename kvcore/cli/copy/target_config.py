@@ -59,8 +59,7 @@ def build_initial_config(info: JsonResponse, source_id: str, replicas: int | Non
     config["metadata"] = {IN_PROGRESS_KEY: source_id}
     if engine := _get_user_metadata(info).get(ENGINE):  # an update can't change it
         config["metadata"][ENGINE] = engine
-    if not config.get("subjects"):
-        config["subjects"] = [f"$KV.{config['name'].removeprefix('KV_')}.>"]
+    config["subjects"] = _choose_subjects(info)
     config["num_replicas"] = replicas or config["num_replicas"]
     if info["state"]["first_seq"] > 1:
         config["first_seq"] = info["state"]["first_seq"]
@@ -76,7 +75,8 @@ def build_resumed_config(config: JsonResponse) -> JsonResponse | None:
 def build_final_config(source: JsonResponse, target: JsonResponse) -> JsonResponse:
     """Build the target's final configuration, with the deferred fields and without the marker."""
     copied = source["config"].keys() - _find_skipped_fields(source).keys()
-    deferred = {name: source["config"][name] for name in copied & {*_DEFERRED_FIELDS, "subjects"}}
+    deferred = {name: source["config"][name] for name in _DEFERRED_FIELDS if name in copied}
+    deferred["subjects"] = _choose_subjects(source)
     if deferred.get("max_bytes", -1) > 0:  # a limit below the current size would remove messages
         deferred["max_bytes"] = max(deferred["max_bytes"], target["state"]["bytes"])
     return {**target["config"], **deferred, "metadata": _get_user_metadata(source)}
@@ -99,6 +99,13 @@ def _find_skipped_fields(info: JsonResponse) -> dict[str, str]:
         except ConfigError as refusal:
             skipped[name] = str(refusal)
     return skipped
+
+
+def _choose_subjects(info: JsonResponse) -> list[str]:
+    config = info["config"]
+    if "subjects" in _find_skipped_fields(info):
+        return [f"$KV.{config['name'].removeprefix('KV_')}.>"]
+    return list(config.get("subjects") or [config["name"]])  # a server's default, without sources
 
 
 def _get_user_metadata(info: JsonResponse) -> dict[str, str]:
