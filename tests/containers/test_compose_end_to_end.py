@@ -1,6 +1,7 @@
 """End-to-end tests of both Compose files: kvcore with JupyterLab, and a nats-server cluster.
 
-Building the JupyterLab image takes about two minutes.
+Each image is built in a test of its own. On a busy machine, both builds and the lessons together
+can exceed the time limit of one test.
 """
 
 import asyncio
@@ -8,16 +9,18 @@ import re
 import subprocess
 import sys
 import urllib.request
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from urllib.error import HTTPError
 
 import pytest
 
+from kvcore import __version__
 from kvcore.cluster.docker import images
 from kvcore.cluster.docker.engine import connect
 from kvcore.cluster.programs import free_ports
-from tests.support.compose_project import check_failover, compose_project
+from tests.support.compose_project import ComposeProject, check_failover, compose_project
 from tests.support.require import ROOT, require
 from tests.support.wait import HANG_S
 
@@ -36,8 +39,7 @@ INSPECT_LAB = "import os; print(os.getuid(), len(os.listdir('kvcore-course')) > 
 FIND_ENV = "import pathlib; print(*pathlib.Path('/opt/kvcore').rglob('.env'))"
 
 
-@pytest.fixture
-def bases() -> dict[str, str]:
+def choose_bases() -> dict[str, str]:
     """Return variables that select locally built base images if python:slim is unavailable."""
     client = connect()
     try:
@@ -70,34 +72,54 @@ def status(url: str) -> int:
             return error.code
 
 
-def test_jupyterlab_requires_token_reaches_servers_and_runs_part_one(
-    bases: dict[str, str], tmp_path: Path
-) -> None:
-    *ports, port = free_ports(4)
-    variables = bases | {f"N{at + 1}_PORT": str(each) for at, each in enumerate(ports)}
-    file = copy_with_strict_umask(tmp_path)
-    with compose_project(file, tmp_path, variables | {"LAB_PORT": str(port)}) as project:
-        project.do("up", "-d", "--build")
-        project.healthy(4)
-        address = re.search(
-            rf"http://127.0.0.1:{port}/lab\S*token=(\w+)", project.do("logs", "lab")
-        )
-        assert address is not None
-        contents = f"http://127.0.0.1:{port}/api/contents"
-        assert status(contents) == 403
-        assert status(f"{contents}?token=wrong") == 403
-        assert status(f"{contents}?token={address[1]}") == 200
-        assert status(address[0]) == 200
-        in_lab = partial(project.do, "exec", "-T", "lab")
-        assert in_lab("python3", "-c", INSPECT_LAB).split() == ["10001", "True"]
-        assert in_lab("python3", "-c", FIND_ENV).split() == []
-        assert in_lab("sh", "-c", "echo $KVCORE_LAB_IMAGE").split() == ["1"]
-        cell = re.search(r"```python\n([^`]*Cluster\.nats[^`]*)```", GUIDE)[1]
-        assert in_lab("python3", "-c", RUN_TWICE, cell).split() == ["1", "2"]
-        assert "kvcore" in project.do("exec", "-T", "n1", "kvcore", "serve", "--version")
-        validate = re.search(r"exec lab sh -c '(.*)'", GUIDE)
-        summary = in_lab("sh", "-c", validate[1]).splitlines()[-1]
-        assert re.search(r"= \d+ passed(, \d+ warnings?)? in", summary)
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ComposeProject]:
+    """Yield compose.yaml's project, which is neither built nor started yet."""
+    folder = tmp_path_factory.mktemp("compose")
+    names = ("N1_PORT", "N2_PORT", "N3_PORT", "LAB_PORT")
+    variables = choose_bases() | dict(zip(names, map(str, free_ports(4)), strict=True))
+    with compose_project(copy_with_strict_umask(folder), folder, variables) as project:
+        yield project
+
+
+@pytest.fixture(scope="module")
+def stack(project: ComposeProject) -> ComposeProject:
+    """Return the project with all its services running."""
+    project.do("up", "-d", "--build")
+    project.healthy(4)
+    return project
+
+
+def test_server_image_builds_and_runs(project: ComposeProject) -> None:
+    project.do("build", "secret")  # the one service that builds this image
+    command = ("--rm", "--no-deps", "-T", "--entrypoint=kvcore", "secret", "serve", "--version")
+    assert __version__ in project.do("run", *command)
+
+
+def test_jupyterlab_requires_token(stack: ComposeProject) -> None:
+    origin = f"http://127.0.0.1:{stack.env['LAB_PORT']}"
+    address = re.search(rf"{origin}/lab\S*token=(\w+)", stack.do("logs", "lab"))
+    assert address is not None
+    contents = f"{origin}/api/contents"
+    assert status(contents) == 403
+    assert status(f"{contents}?token=wrong") == 403
+    assert status(f"{contents}?token={address[1]}") == 200
+    assert status(address[0]) == 200
+
+
+def test_lab_runs_unprivileged_and_reaches_servers(stack: ComposeProject) -> None:
+    in_lab = partial(stack.do, "exec", "-T", "lab")
+    assert in_lab("python3", "-c", INSPECT_LAB).split() == ["10001", "True"]
+    assert in_lab("python3", "-c", FIND_ENV).split() == []
+    assert in_lab("sh", "-c", "echo $KVCORE_LAB_IMAGE").split() == ["1"]
+    cell = re.search(r"```python\n([^`]*Cluster\.nats[^`]*)```", GUIDE)[1]
+    assert in_lab("python3", "-c", RUN_TWICE, cell).split() == ["1", "2"]
+
+
+def test_lab_validates_part_one(stack: ComposeProject) -> None:
+    validate = re.search(r"exec lab sh -c '(.*)'", GUIDE)
+    summary = stack.do("exec", "-T", "lab", "sh", "-c", validate[1]).splitlines()[-1]
+    assert re.search(r"= \d+ passed(, \d+ warnings?)? in", summary)
 
 
 @pytest.mark.soak
