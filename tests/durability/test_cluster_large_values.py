@@ -9,6 +9,8 @@ from kvcore.lab import Cluster
 from tests.support.real_cluster import cluster
 from tests.support.require import require
 
+pytestmark = pytest.mark.serial  # a write fails if other load triggers an election
+
 VALUES = 60
 VALUE_BYTES = 1_000_000
 FILE_BYTES = 100_000_000
