@@ -1,4 +1,4 @@
-# Once a week, run the soak tests, and inject faults with seeds that no earlier run used.
+# Once a week, run the soak tests, inject faults with seeds that no earlier run used, and test a download.
 name: soak
 on:
   schedule:
@@ -17,3 +17,15 @@ jobs:
     with:
       make-args: soak SEEDS=${{ github.run_number }}000-${{ github.run_number }}999
       minutes: 120
+  export:
+    if: ${{ !github.event.repository.fork }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: pip install uv && bash .ci/test-export --all
