@@ -1,6 +1,6 @@
 """End-to-end tests of both Compose files: kvcore with JupyterLab, and a nats-server cluster.
 
-Each image is built in a test of its own. On a busy machine, both builds and the lessons together
+The first two tests build one image each. On a busy machine, both builds and the lessons together
 can exceed the time limit of one test.
 """
 
