@@ -22,7 +22,8 @@ PARTS = {  # by the number of their first lesson
     "b1": "Part IV: Build your own",
     "x1": "Extras",
 }
-_PRIVATE_PATH = re.compile(r"^kvcourse/|(^|/)(\.|__pycache__/)")
+KEY_PREFIX = "kvcore-key-"  # of the keys that `kvcore questions` writes; also in .dockerignore
+_PRIVATE_PATH = re.compile(rf"^kvcourse/|(^|/)(\.|__pycache__/|{KEY_PREFIX})")
 
 
 class UnknownLessonError(LookupError):
@@ -105,7 +106,8 @@ def read_handout_list(course: Path) -> list[str]:
 def match_files(course: Path, pattern: str) -> list[Path]:
     """Return the files that a pattern matches, and those below the folders that it matches.
 
-    An invalid pattern matches nothing. None matches a hidden file, a solution, or a path with "..".
+    An invalid pattern matches nothing. None matches a hidden file, a solution, a question sheet's
+    key, or a path with "..".
     """
     try:
         matches = sorted(course.glob(pattern)) if Path(pattern).parts else []

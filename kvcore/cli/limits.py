@@ -19,3 +19,5 @@ MAX_SIM_FAULTS = 100
 MAX_SIM_FAULT_CHARACTERS = 200
 MAX_SIM_SECONDS = 120  # of virtual time; each takes about a second of CPU time
 MAX_NOTEBOOK_SECONDS = 86_400  # `kvcore grade --time-limit`
+MAX_SHEET_VERSIONS = 100  # `kvcore questions`
+MAX_QUESTIONS_PER_LESSON = 10

@@ -62,6 +62,10 @@ def test_infinite_loops_are_stopped():
     run_tests_in_pyodide(*files, "-k", "not another_thread")
 
 
+def test_seed_gives_the_same_questions():
+    run_tests_in_pyodide("tests/lessons/test_questions.py", "-k", "on_every_system")
+
+
 def test_trace_matches_native_python():
     words = [sys.executable, "-c", SCRIPT, "7"]
     here = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=True).stdout

@@ -22,7 +22,10 @@ SEED = re.compile(r"(Cluster\.\w+\([^#\n]*\bseed=)\d+(?!.*#.*\bseed\b)")
 # The cells whose second run prints something else, of which the text below them is still true.
 HARMLESS_CHANGES = {
     "02": {"entries", "limit"},  # higher revisions
+    "04": {"practice"},  # a new question, as in 05 and 07
+    "05": {"practice"},
     "06": {"again"},  # one more put by each client
+    "07": {"practice"},
     "08": {"purge"},  # the tombstone has a higher revision
     "11": {"player"},  # one more put
     "12": {"refill"},  # higher revisions

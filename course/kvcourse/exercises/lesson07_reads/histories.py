@@ -30,13 +30,15 @@ class PriceCall(FrozenStruct):
     price: int
     began: float
     ended: float = NOT_ANSWERED
+    name: str = ""  # for a question to refer to
 
     @property
     def label(self) -> str:
         """A label such as "put 12" or "get → 12", with a question mark for an unknown outcome."""
+        prefix = f"{self.name}: " if self.name else ""
         if self.operation == "get":
-            return f"get → {self.price}"
-        return f"put {self.price}{' ? no reply' if self.ended == NOT_ANSWERED else ''}"
+            return f"{prefix}get → {self.price}"
+        return f"{prefix}put {self.price}{' ? no reply' if self.ended == NOT_ANSWERED else ''}"
 
 
 def classify_history(calls: Sequence[PriceCall]) -> str:
@@ -77,25 +79,29 @@ def _iter_session_pairs(calls: Sequence[PriceCall]) -> Iterator[tuple[PriceCall,
                 yield earlier, later
 
 
-def linearize(
+def linearize(calls: Sequence[PriceCall]) -> tuple[PriceCall, ...] | None:
+    """Return a linearization of the calls, or None if there is none."""
+    return next(iter_linearizations(calls), None)
+
+
+def iter_linearizations(
     calls: Sequence[PriceCall], price: int = INITIAL_PRICE
-) -> tuple[PriceCall, ...] | None:
-    """Return a linearization of the calls, or None if there is none.
+) -> Iterator[tuple[PriceCall, ...]]:
+    """Yield each valid order of the calls.
 
     Each call takes effect between its request and its reply, and each get returns the latest put. A
     put without a reply may be omitted.
     """
     if all(call.ended == NOT_ANSWERED for call in calls):
-        return ()
+        yield ()
+        return
     earliest_end = min(call.ended for call in calls)
     for call in calls:
         if call.began >= earliest_end or (call.operation == "get" and call.price != price):
             continue
         rest = [other for other in calls if other is not call]
-        order = linearize(rest, call.price)
-        if order is not None:
-            return call, *order
-    return None
+        for order in iter_linearizations(rest, call.price):
+            yield call, *order
 
 
 def _find_anomalies(calls: Sequence[PriceCall]) -> list[PriceCall]:
@@ -162,6 +168,20 @@ def history_grid(histories: Mapping[str, Sequence[PriceCall]], *, title: str) ->
     return Picture(canvas.render(bottom + 18, title, alt), alt, table)
 
 
+def plain_history(calls: Sequence[PriceCall]) -> Picture:
+    """Draw one history for a question, with a guide at each request and reply."""
+    canvas = Canvas()
+    bottom = _draw_calls(canvas, calls, _Frame(16, _LEFT, _RIGHT, 14, 38, has_guides=True), {}, ())
+    _draw_footer(canvas, bottom + 10)
+    table = _build_table(calls, {}, ())
+    rows = tuple(row[:-1] for row in table.rows)
+    alt = " ".join("{1}, by {0}, starts at time {2} and ends at {3}.".format(*row) for row in rows)
+    alt = alt.replace("ends at never", "never ends")
+    return Picture(
+        canvas.render(bottom + 18, "A history", alt), alt, Table(table.columns[:-1], rows)
+    )
+
+
 class _Frame(FrozenStruct):
     """Where a history is drawn."""
 
@@ -170,6 +190,7 @@ class _Frame(FrozenStruct):
     right: float
     top: float
     row_height: float
+    has_guides: bool = False  # to compare the ends of bars in different rows
 
 
 def _draw_calls(
@@ -188,6 +209,10 @@ def _draw_calls(
     def x(at: float) -> float:
         return round(left + (right - left) * (min(at, last) - first) / (last - first), 1)
 
+    bottom = frame.top + len(clients) * frame.row_height
+    times = {at for call in calls for at in (call.began, call.ended)} - {NOT_ANSWERED}
+    for at in sorted(times) if frame.has_guides else ():
+        canvas.line(x(at), frame.top - 6, x(at), bottom - 6, "line-edge dotted")
     for row, client in enumerate(clients):
         y = frame.top + row * frame.row_height
         canvas.text(frame.names, y + 16, client, "bold")
@@ -196,10 +221,12 @@ def _draw_calls(
         )
     for call in calls:
         y = frame.top + clients.index(call.client) * frame.row_height
+        if frame.has_guides:  # keep them out of the label
+            canvas.rect(x(call.began), y, x(call.ended) - x(call.began), _BAR_HEIGHT, "ground")
         _draw_bar(canvas, (x(call.began), x(call.ended), y), call, is_wrong=call in anomalies)
         if call in points:
             canvas.circle(x(points[call]), y + _BAR_HEIGHT + 4, 5, "client")
-    return frame.top + len(clients) * frame.row_height
+    return bottom
 
 
 def _draw_footer(canvas: Canvas, y: float, legend: str = "") -> None:

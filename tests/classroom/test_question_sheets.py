@@ -1,0 +1,92 @@
+"""`kvcore questions` writes sheets to print, and keeps their keys from students."""
+
+import re
+import shutil
+import sys
+
+import pytest
+
+from kvcore.cli.app import app
+from kvcore.lesson_copies import HANDOUT_MARKER
+from kvcore.lessons import COURSE, KEY_PREFIX, match_files
+from tests.support.require import ROOT
+
+
+def write(folder, *options):
+    return app(["questions", str(folder), "--lesson", "07", "--versions", "2", *options])
+
+
+def read(folder):
+    paths = sorted(folder.rglob("*.html"))
+    return {path.relative_to(folder).as_posix(): path.read_text("utf-8") for path in paths}
+
+
+def list_pictures(page):
+    return re.findall('<img alt="([^"]+)" src="data:', page)
+
+
+def test_only_keys_have_answers_and_the_seed_which_repeats_them(tmp_path, capsys):
+    assert write(tmp_path / "exam", "--per-lesson", "2") == 0
+    pages = read(tmp_path / "exam")
+    keys, sheets = list(pages.values())[:2], [pages["sheet-1.html"], pages["sheet-2.html"]]
+    command = re.sub("</?code>", "", re.search("<code>.*</code>", keys[0])[0]).split()
+    assert re.fullmatch("[0-9a-f]{32}", command[-1])
+    assert command[-1] not in "".join([*sheets, *pages, *capsys.readouterr()])
+    assert [page.count("Likely mistake") for page in keys + sheets] == [2, 2, 0, 0]
+    assert list(map(list_pictures, keys)) == list(map(list_pictures, sheets))
+    assert list_pictures(sheets[0]) != list_pictures(sheets[1])
+    assert not re.search(r"https?:|<script|<link|url\(", "".join(pages.values()))
+
+    assert app([str(tmp_path / "again") if word == "DIR" else word for word in command[1:]]) == 0
+    assert read(tmp_path / "again") == pages
+    assert write(tmp_path / "other", "--per-lesson", "2") == 0
+    assert read(tmp_path / "other")["sheet-1.html"] != sheets[0]
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no modes")
+def test_only_the_owner_can_read_the_files_in_a_shared_folder(tmp_path):
+    tmp_path.chmod(0o755)
+    assert write(tmp_path) == 0
+    assert {path.stat().st_mode & 0o077 for path in tmp_path.rglob("*")} == {0}
+    assert (tmp_path / ".gitignore").read_text("utf-8") == "*\n"
+
+
+def test_nothing_is_overwritten(tmp_path, capsys):
+    assert write(tmp_path) == 0
+    before = read(tmp_path)
+    assert write(tmp_path) == 1
+    assert "is not empty" in capsys.readouterr().err
+    assert read(tmp_path) == before
+
+
+@pytest.mark.parametrize("parent", [COURSE, COURSE / "extras", ROOT / "kvcore", None])
+def test_refuses_a_folder_in_an_image_or_a_handout(parent, tmp_path, capsys):
+    (tmp_path / HANDOUT_MARKER).touch()
+    folder = (parent or tmp_path) / "exams" / "june"
+    assert write(folder) == 1
+    assert "Students can get the files in" in capsys.readouterr().err
+    assert not folder.parent.exists()
+
+
+def test_keys_that_are_moved_into_the_course_stay_out_of_handouts_and_images(tmp_path):
+    assert write(tmp_path / "exam") == 0
+    shutil.move(tmp_path / "exam", tmp_path / "course" / "quiz")
+    listed = [path.name for path in match_files(tmp_path / "course", "quiz")]
+    assert listed == ["sheet-1.html", "sheet-2.html"]
+    assert (ROOT / ".dockerignore").read_text("utf-8").endswith(f"\n**/{KEY_PREFIX}*\n")
+
+
+@pytest.mark.parametrize(
+    ("option", "message"),
+    [
+        ("--lesson=06", "Choose one of 04, 05, 07"),
+        ("--seed=", "A seed has 1 to 100"),
+        ("--seed=<b>", "A seed has 1 to 100"),
+        ("--versions=101", "Invalid value for"),
+        ("--per-lesson=0", "Invalid value for"),
+    ],
+)
+def test_bad_option_writes_nothing(option, message, tmp_path, capsys):
+    assert write(tmp_path / "exam", option) != 0
+    assert message in capsys.readouterr().err
+    assert not any(tmp_path.iterdir())
