@@ -22,7 +22,7 @@ PARTS = {  # by the number of their first lesson
     "b1": "Part IV: Build your own",
     "x1": "Extras",
 }
-KEY_PREFIX = "kvcore-key-"  # of the keys that `kvcore questions` writes; also in .dockerignore
+KEY_PREFIX = "kvcore-key-"  # of the keys that `kvcore questions` writes; ignore files repeat it
 _PRIVATE_PATH = re.compile(rf"^kvcourse/|(^|/)(\.|__pycache__/|{KEY_PREFIX})")
 
 

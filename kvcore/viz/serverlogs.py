@@ -172,21 +172,6 @@ def staged_logs(stages: Mapping[str, Sequence[ServerLog]]) -> Picture:
     return Picture(svg, description, Table(("stage", *_COLUMNS), table))
 
 
-def plain_logs(logs: Mapping[str, Sequence[LogEntry]], notes: Mapping[str, str]) -> Picture:
-    """Draw short logs for a question: without roles, commit indexes or marks for faults."""
-    replicas = _compare([ServerLog(name, tuple(log)) for name, log in logs.items()], ())
-    canvas, y, grid = Canvas(), 8.0, _plan_grid(replicas, 1, _NAME_WIDTH)
-    for replica in replicas:
-        _Row(canvas, _LEFT, y, grid, replica).draw_plain(notes.get(replica.log.name, ""))
-        y += _BOX_HEIGHT + _BOX_GAP
-    y = draw_paragraph(canvas, y, "# index · t term · commit indexes are not shown", "small")
-    labels = {name: f"{name} ({notes[name]})" if name in notes else name for name in logs}
-    terms = [(labels[name], ", ".join(str(it.term) for it in log)) for name, log in logs.items()]
-    alt = f"The terms of each log's entries, from index 1. {'. '.join(map(': '.join, terms))}."
-    table = Table(("server", "terms of its entries, from index 1"), tuple(terms))
-    return Picture(canvas.render(y, "The servers' logs", alt), alt, table)
-
-
 def _draw_stages(
     canvas: Canvas, top: float, grid: _Grid, stages: Mapping[str, Sequence[_Replica]]
 ) -> float:
@@ -363,16 +348,6 @@ class _Row(FrozenStruct):
         self._draw_captions()
         if log.truncated:
             self._draw_truncated()
-
-    def draw_plain(self, note: str) -> None:
-        canvas, y = self.canvas, self.y
-        canvas.text(self.left, y + 15, self.replica.log.name, "big")
-        canvas.text(self.left, y + 32, note)
-        for entry in self.replica.log.entries:
-            x = self.x(entry.index)
-            canvas.rect(x, y, self.box_width, _HEADER_HEIGHT, get_term_tint(entry.term))
-            canvas.rect(x, y, self.box_width, _BOX_HEIGHT, "ink-edge")
-            self._draw_entry_text(entry, y, "")
 
     def _draw_header(self) -> None:
         canvas, x, y, log = self.canvas, self.left, self.y, self.replica.log

@@ -19,7 +19,7 @@ from kvcore.classroom.handout import read_licenses
 from kvcore.lab.jupyterlite import stored_outputs
 from kvcore.lab.recorded_results import NotebookJson, is_recorded
 from kvcore.lesson_copies import LICENSES
-from kvcore.lessons import lessons
+from kvcore.lessons import KEY_PREFIX, lessons
 
 ROOT = Path(__file__).parents[2]
 PYODIDE = ROOT / ".tools/node_modules/pyodide"
@@ -134,7 +134,8 @@ def _build_course_wheel(folder: Path) -> Path:
     with zipfile.ZipFile(wheel, "w", zipfile.ZIP_DEFLATED) as archive:
         for package in (ROOT / "kvcore", ROOT / "course" / "kvcourse"):
             for file in sorted(package.rglob("*")):
-                if file.is_file() and "__pycache__" not in file.parts:
+                is_key = file.name.startswith(KEY_PREFIX)
+                if file.is_file() and "__pycache__" not in file.parts and not is_key:
                     archive.write(file, file.relative_to(package.parent))
         metadata = f"Metadata-Version: 2.1\nName: kvcore\nVersion: {__version__}\n"
         archive.writestr(f"kvcore-{__version__}.dist-info/METADATA", metadata)

@@ -1,8 +1,10 @@
 """`kvcore questions` writes sheets to print, and keeps their keys from students."""
 
+import errno
 import re
 import shutil
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -55,7 +57,7 @@ def test_nothing_is_overwritten(tmp_path, capsys):
     assert write(tmp_path) == 0
     before = read(tmp_path)
     assert write(tmp_path) == 1
-    assert "is not empty" in capsys.readouterr().err
+    assert "is not an empty folder" in capsys.readouterr().err
     assert read(tmp_path) == before
 
 
@@ -74,6 +76,25 @@ def test_keys_that_are_moved_into_the_course_stay_out_of_handouts_and_images(tmp
     listed = [path.name for path in match_files(tmp_path / "course", "quiz")]
     assert listed == ["sheet-1.html", "sheet-2.html"]
     assert (ROOT / ".dockerignore").read_text("utf-8").endswith(f"\n**/{KEY_PREFIX}*\n")
+    assert f"\n{KEY_PREFIX}*\n" in (ROOT / ".gitignore").read_text("utf-8")
+
+
+def test_handout_is_not_updated_while_it_holds_a_key(tmp_path, capsys):
+    assert write(tmp_path / "handout" / "exam") == 0
+    (tmp_path / "handout" / HANDOUT_MARKER).touch()
+    assert app(["handout", str(tmp_path / "handout")]) == 1
+    assert "is the key of a question sheet" in capsys.readouterr().err
+
+
+def test_failed_write_leaves_the_folder_ready_for_another_try(tmp_path, monkeypatch, capsys):
+    def fail_on_second_sheet(path, content):
+        if path.name == "sheet-2.html":
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(Path, "write_bytes", fail_on_second_sheet)
+    assert write(tmp_path) == 1
+    assert f"Can't write to {tmp_path}: No space left" in capsys.readouterr().err
+    assert not any(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,7 @@ from kvcore.verify.linearizability import check_linearizability
 from kvcore.verify.raft_harness import RaftHarness
 from kvcourse.questions import practice
 from kvcourse.questions.generator import LESSONS, generate_question
+from kvcourse.questions.question import join_words
 from tests.support.diagram_geometry import find_collisions, texts
 from tests.support.histories import parse_history
 
@@ -65,12 +66,19 @@ def test_election_keys_match_real_elections(count):
         winners = [name for name in logs if groups[name].is_leader(name)]
         assert [read_servers(part.answer) for part in question.parts] == [voters, winners]
 
-        rank = {name: (len(terms), terms[-1]) for name, terms in logs.items()}
-        wrong_voters = [name for name in logs if rank[name] <= rank[candidate]]
-        wrong_winners = [name for name in logs if rank[name] >= sorted(rank.values())[2]]
-        assert read_servers(question.mistake) == wrong_voters + wrong_winners
-        assert wrong_voters != voters
-        assert wrong_winners != winners
+        right = question.format_answers()
+        by_length = {name: (len(terms), terms[-1]) for name, terms in logs.items()}
+        assert right != answer_by_rank(by_length, candidate)
+        assert answer_by_rank(by_length, candidate) in question.mistake
+        assert right != answer_by_rank({name: len(logs[name]) for name in logs}, candidate)
+        by_term = answer_by_rank({name: logs[name][-1] for name in logs}, candidate)
+        assert len(winners) > 3 or (by_term != right and by_term in question.mistake)
+
+
+def answer_by_rank(ranks, candidate):
+    voters = [name for name in ranks if ranks[name] <= ranks[candidate]]
+    winners = [name for name in ranks if ranks[name] >= sorted(ranks.values())[2]]
+    return f"(a) {join_words(voters)}; (b) {join_words(winners)}"
 
 
 def read_leader(question):
@@ -84,19 +92,17 @@ def read_leader(question):
 @each_count
 def test_commit_keys_match_figure_2_and_real_overwrites(count):
     for question in generate("05", count):
-        logs, (leader, term, commit) = read_logs(question), read_leader(question)
-        matches = [read_numbers(label)[1] for label, _ in question.picture.table.rows]
-        for index, entry_term in enumerate(logs[leader], 1):
-            if index > commit and sum(it >= index for it in matches) >= 3 and entry_term == term:
-                commit = index
+        logs, (leader, term, old) = read_logs(question), read_leader(question)
+        commits, wrong = [], []
+        for matches in map(read_numbers, re.findall(r"\(.*?\)", question.parts[0].prompt)):
+            confirmed = [n for n in range(old + 1, 10) if sum(it >= n for it in matches) >= 3]
+            commits.append(max([old, *(n for n in confirmed if logs[leader][n - 1] == term)]))
+            wrong.append(max(confirmed))
         groups = [campaign(logs, name) for name in logs]
         lost = sorted({entry.index for group in groups for entry in group.truncated[leader]})
-        assert [read_numbers(part.answer) for part in question.parts] == [[commit], lost]
-        assert all(index > commit for index in lost)
-
-        (wrong,) = read_numbers(question.mistake)
-        assert wrong > commit
-        assert sum(log[:wrong] == logs[leader][:wrong] for log in logs.values()) >= 3
+        assert [read_numbers(part.answer) for part in question.parts] == [commits, lost]
+        assert all(index > commits[-1] for index in lost)
+        assert read_numbers(question.mistake)[:3] == wrong != commits
 
 
 def read_calls(question):
@@ -162,14 +168,15 @@ def test_no_fixed_answer_wins_an_election_question():
 
 @pytest.mark.slow
 def test_no_fixed_answer_wins_a_commit_question():
-    rows, chances = [], []
+    stays, rows, chances = [], [], []
     for question in generate("05", 200):
         leader, _, old = read_leader(question)
         last = len(read_logs(question)[leader])
-        (new,), lost = (read_numbers(part.answer) for part in question.parts)
-        # Guesses such as "3", "it stays", "none", "the last entry" and "all after the commit index"
-        rows.append((new, new - old, last - new, tuple(lost), len(lost), last - len(lost) - new))
+        commits, lost = (read_numbers(part.answer) for part in question.parts)
+        stays.append(commits.count(old))
+        rows.append((tuple(commits), tuple(lost), len(lost)))  # such as "none" or "the last entry"
         chances.append(1 / (last - old + 1))
+    assert measure_best_guess(stays) < 1.3 / 3
     for answers in zip(*rows, strict=True):
         assert measure_best_guess(answers) < 2 * mean(chances)
 
@@ -181,8 +188,9 @@ def test_no_fixed_answer_wins_a_commit_question():
         lambda _: None,
         lambda calls: any(end == 99 for *_, end in calls),
         lambda calls: sum(price == 10 for _, price, *_ in calls),
+        lambda calls: min((start, price) for kind, price, start, _ in calls if kind == "get")[1],
     ],
-    ids=["nothing", "a put without a reply", "reads of the first price"],
+    ids=["nothing", "a put without a reply", "reads of the first price", "the first get"],
 )
 def test_no_fixed_answer_wins_a_history_question(clue):
     rows = [
@@ -208,13 +216,13 @@ def test_pictures_are_legible_and_mark_no_answer(lesson, count):
 @pytest.mark.parametrize(
     ("lesson", "answers"),
     [
-        ("04", ["n1, n3 and n4", "n1, n2, n3 and n5"]),
-        ("05", ["6", "8"]),
-        ("07", ["Yes: ACEBDF or ACEBFD"]),
+        ("04", "(a) n2, n3 and n4; (b) n1, n2, n4 and n5"),
+        ("05", "(a) 5, 5, 5; (b) 6, 7, 8 and 9"),
+        ("07", "Yes: ACEBDF"),
     ],
 )
 def test_seed_gives_the_same_question_on_every_system(lesson, answers):
-    assert [part.answer for part in generate_question(lesson, "fixed").parts] == answers
+    assert generate_question(lesson, "fixed").format_answers() == answers
 
 
 def test_practice_folds_its_key_and_can_repeat_a_question(monkeypatch):

@@ -2,56 +2,79 @@
 
 from random import Random
 
+from kvcourse.questions.log_picture import draw_logs
 from kvcourse.questions.question import KeyedQuestion, Part, join_words
-from kvcourse.questions.raft_runs import NAMES, TermEnd, iter_term_ends, list_voters, list_winners
+from kvcourse.questions.raft_runs import (
+    NAMES,
+    PATIENCE,
+    LogEnds,
+    Logs,
+    iter_term_ends,
+    list_voters,
+    list_winners,
+    read_ends,
+)
 
 # How many servers vote for the candidate, and how many can win. The weights follow the number of
-# sets of that size, so that every set of servers is about equally likely.
-_ANSWER_TYPES = {(1, 3): 1, (2, 3): 4, (3, 3): 2, (3, 4): 3, (4, 3): 2, (4, 4): 2, (5, 3): 1}
+# sets of that size, so that every set of voters is about equally likely.
+_ANSWER_TYPES = {(1, 3): 1, (2, 3): 4, (3, 3): 3, (3, 4): 3, (4, 3): 3, (4, 4): 1, (5, 3): 1}
 
 
 def generate_election_question(rng: Random) -> KeyedQuestion:
-    """Return a question in which preferring the longer log gets both parts wrong."""
+    """Return a question in which preferring the longer log gives a wrong answer."""
     ((votes, winners),) = rng.choices(list(_ANSWER_TYPES), list(_ANSWER_TYPES.values()))
-    for state in iter_term_ends(rng):
-        ends = state.ends
-        if len(list_winners(ends)) != winners:
+    for attempt, state in enumerate(iter_term_ends(rng)):
+        ends = read_ends(state.logs)
+        is_choosy = attempt <= PATIENCE
+        if is_choosy and len(list_winners(ends)) != winners:
             continue
-        length_first = {name: (index, term) for name, (term, index) in ends.items()}
-        length_only = {name: (index, 0) for name, (_, index) in ends.items()}
-        if list_winners(ends) in (list_winners(length_first), list_winners(length_only)):
-            continue
+        # A wrong rule is the real one, applied to a distorted view of the logs.
+        distorted = {
+            "Comparing lengths before terms": {name: (n, term) for name, (term, n) in ends.items()},
+            "Comparing only lengths": {name: (n, 0) for name, (_, n) in ends.items()},
+        }
+        if len(list_winners(ends)) == 3:  # more winners test equal logs instead
+            distorted["Comparing only terms"] = {name: (end[0], 0) for name, end in ends.items()}
         for candidate in rng.sample(NAMES, len(NAMES)):
-            voters = list_voters(ends, candidate)
-            wrong = list_voters(length_first, candidate), list_voters(length_only, candidate)
-            if len(voters) == votes and voters not in wrong:
-                mistake = (
-                    f"Preferring the longer log gives (a) {join_words(wrong[0])}, and (b) "
-                    f"{join_words(list_winners(length_first))}. Length only breaks a tie in terms."
-                )
-                return _write_question(state, candidate, mistake)
+            if is_choosy and len(list_voters(ends, candidate)) != votes:
+                continue
+            wrong = {rule: _format_answer(view, candidate) for rule, view in distorted.items()}
+            if _format_answer(ends, candidate) not in wrong.values():
+                del wrong["Comparing only lengths"]  # nearly the same mistake as the first
+                mistake = " ".join(f"{rule} gives {answer}." for rule, answer in wrong.items())
+                return _write_question(state.logs, candidate, mistake)
     raise AssertionError("the runs never end")
 
 
-def _write_question(state: TermEnd, candidate: str, mistake: str) -> KeyedQuestion:
-    ends = state.ends
+def _format_answer(ends: LogEnds, candidate: str) -> str:
+    return f"(a) {join_words(list_voters(ends, candidate))}; (b) {join_words(list_winners(ends))}"
+
+
+def _write_question(logs: Logs, candidate: str, mistake: str) -> KeyedQuestion:
+    ends = read_ends(logs)
+    voters = list_voters(ends, candidate)
     term, index = ends[candidate]
+    refusals = [
+        f"{name} ({'same term, but longer' if ends[name][0] == term else 'later term'})"
+        for name in NAMES
+        if name not in voters
+    ]
     votes = join_words(f"{name} gets {len(list_voters(ends, name))}" for name in NAMES)
     return KeyedQuestion(
         "Leader election",
         "The five servers of a Raft group have just restarted with these logs, and none of them "
         "leads. One server becomes a candidate, in a term higher than any server has seen. No "
         "other server campaigns, and all messages arrive. Ignore the pre-vote.",
-        state.draw({}),
+        draw_logs(logs),
         (
             Part(
                 f"The candidate is {candidate}. Which servers vote for it? Include its own vote.",
-                join_words(list_voters(ends, candidate)),
-                f"The log of {candidate} ends with entry {index} of term {term}. A server refuses "
-                "only if its own log ends in a later term, or in the same term at a higher index.",
+                join_words(voters),
+                f"The log of {candidate} ends with entry {index} of term {term}. Only servers "
+                f"whose logs are more up to date refuse: {join_words(refusals)}.",
             ),
             Part(
-                "Suppose that any one of the five is that candidate. List all that would win.",
+                "Which servers would win if they were the only candidate?",
                 join_words(list_winners(ends)),
                 f"A winner needs three votes, including its own: {votes}.",
             ),

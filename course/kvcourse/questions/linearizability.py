@@ -1,7 +1,7 @@
 """After lesson 07: given a history, find a valid order, or say why there is none."""
 
 from collections.abc import Sequence
-from itertools import combinations, permutations, product
+from itertools import combinations, permutations
 from random import Random
 from typing import TypeAlias
 
@@ -26,16 +26,19 @@ _Key: TypeAlias = tuple[str, str, str]  # the answer, its explanation and the li
 
 def generate_history_question(rng: Random) -> KeyedQuestion:
     """Return a question that can't be answered by sorting the calls, or by checking each get."""
-    is_valid = rng.choice((True, False))
+    is_valid, returns_to_initial = rng.choice((True, False)), rng.choice((True, False))
     while True:
-        # Only the arrangement of the prices read differs between the two types of answer, so
-        # neither the bars nor the prices that occur are a clue.
+        # A valid and an invalid history share their bars, their prices and their first get, so
+        # none of these is a clue.
         variants = _generate_variants(rng)
-        valid = [(it, key) for it in variants if (key := _explain_valid(it))]
-        invalid = [(it, key) for it in variants if valid and (key := _explain_invalid(it))]
-        if valid and invalid:
+        invalid = [
+            (it, key) for it in variants if (key := _explain_invalid(it, returns_to_initial))
+        ]
+        valid = [(it, key) for it in variants if invalid and (key := _explain_valid(it))]
+        if valid:
             break
     calls, (answer, explanation, mistake) = rng.choice(valid if is_valid else invalid)
+    dashed = " The dashed bar never got a reply." * any(it.ended == NOT_ANSWERED for it in calls)
     prompt = (
         "Is this history linearizable? If so, list all six letters in a valid order. If not, "
         "explain why, and name the operations that contradict each other."
@@ -43,8 +46,7 @@ def generate_history_question(rng: Random) -> KeyedQuestion:
     return KeyedQuestion(
         "Linearizability",
         f"Three clients share one price. It is {INITIAL_PRICE} at first, and only the two puts "
-        "change it. Each bar runs from request to reply. A dashed bar, if there is one, is a put "
-        "that never got a reply.",
+        f"change it. Each bar runs from request to reply.{dashed}",
         plain_history(calls),
         (Part(prompt, answer, explanation, lines=3),),
         mistake,
@@ -52,7 +54,7 @@ def generate_history_question(rng: Random) -> KeyedQuestion:
 
 
 def _generate_variants(rng: Random) -> list[_Calls]:
-    """Return histories that differ only in which get returns which price."""
+    """Return histories that differ only in which of the later gets returns which price."""
     times = rng.sample(range(1, 13), 12)
     times = [time for first in (0, 4, 8) for time in sorted(times[first : first + 4])]
     spans = list(zip(times[::2], times[1::2], strict=True))
@@ -68,10 +70,12 @@ def _generate_variants(rng: Random) -> list[_Calls]:
     if calls[position].operation == "put" and calls[position].began < 9:  # its label is longer
         calls[position] = replace(calls[position], ended=NOT_ANSWERED)
     # Both puts are read, so every valid order includes a put that got no reply.
-    read = [*_NEW_PRICES, *rng.choices((INITIAL_PRICE, *_NEW_PRICES), k=2)]
+    read = rng.sample([*_NEW_PRICES, *rng.choices((INITIAL_PRICE, *_NEW_PRICES), k=2)], 4)
+    gets = sorted((it for it in calls if it.operation == "get"), key=lambda call: call.began)
+    arrangements = dict.fromkeys((read[0], *rest) for rest in permutations(read[1:]))
     return [
-        [replace(it, price=next(prices)) if it.operation == "get" else it for it in calls]
-        for prices in map(iter, sorted(set(permutations(read))))
+        [replace(it, price=prices[gets.index(it)]) if it in gets else it for it in calls]
+        for prices in arrangements
     ]
 
 
@@ -92,39 +96,36 @@ def _explain_valid(calls: _Calls) -> _Key | None:
     return f"Yes: {' or '.join(map(_spell, orders))}", explanation, mistake
 
 
-def _explain_invalid(calls: _Calls) -> _Key | None:
-    """Explain a history in which each get is possible by itself, and one contradiction exists."""
+def _explain_invalid(calls: _Calls, returns_to_initial: bool) -> _Key | None:
+    """Explain a history with one contradiction, in which each get is possible by itself."""
     puts = [call for call in calls if call.operation == "put"]
     gets = [call for call in calls if call.operation == "get"]
     if linearize(calls) or not all(linearize([*puts, get]) for get in gets):
         return None
-    contradictions = [
-        ". ".join(reasons)
-        for one, other in combinations((INITIAL_PRICE, *_NEW_PRICES), 2)
-        for reasons in product(_list_reasons(calls, one, other), _list_reasons(calls, other, one))
+    steps = [(a, b) for a, b in permutations(calls, 2) if a.ended < b.began and a.price != b.price]
+    to_initial = [[(a, b)] for a, b in steps if b.price == INITIAL_PRICE]
+    back_and_forth = [
+        [(a, b), (c, d)]
+        for (a, b), (c, d) in combinations(steps, 2)
+        if (a.price, b.price) == (d.price, c.price) and INITIAL_PRICE not in (a.price, b.price)
     ]
-    if len(contradictions) != 1:
+    contradictions = to_initial + back_and_forth
+    if len(contradictions) != 1 or bool(to_initial) != returns_to_initial:
         return None
+    evidence = ". ".join(
+        f"{a.name} ends before {b.name} begins, so {a.price} comes before {b.price}"
+        for a, b in contradictions[0]
+    )
+    cause = f"no put writes {INITIAL_PRICE}" if to_initial else "each price is put only once"
     explanation = (
-        f"{contradictions[0]}, but no put restores a price. Any argument that finds this "
-        "contradiction is right."
+        f"{evidence}. But {cause}. Accept any argument that finds this conflict, even if it names "
+        "other operations too."
     )
     mistake = (
         "Checking each get by itself against the puts, and answering yes. One order must explain "
         "all gets together."
     )
     return "No", explanation, mistake
-
-
-def _list_reasons(calls: _Calls, earlier: int, later: int) -> list[str]:
-    """Return each observation which shows that the price was `earlier` before it was `later`."""
-    if earlier == INITIAL_PRICE:
-        return [f"The price starts at {INITIAL_PRICE}"]
-    return [
-        f"{one.name} ends before {other.name} begins, so the price went from {earlier} to {later}"
-        for one, other in permutations(calls, 2)
-        if (one.price, other.price) == (earlier, later) and one.ended < other.began
-    ]
 
 
 def _spell(order: _Calls) -> str:

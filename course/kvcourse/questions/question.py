@@ -42,6 +42,10 @@ class KeyedQuestion(FrozenStruct):
         )
         return f"{answers}<p><i>Likely mistake:</i> {escape(self.mistake)}</p>"
 
+    def format_answers(self) -> str:
+        """Return only the answers, on one line."""
+        return "; ".join(label + part.answer for label, part in self._label_parts())
+
     def format_text(self) -> str:
         """Return the question without its key, for a viewer that can't show HTML."""
         prompts = (label + part.prompt for label, part in self._label_parts())

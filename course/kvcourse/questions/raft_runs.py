@@ -1,43 +1,41 @@
 """Logs from real runs of Raft, in which leaders crash early and most messages are lost."""
 
 from collections.abc import Iterator, Mapping
-from itertools import count
 from random import Random
 from typing import TypeAlias
 
-from kvcore.lab.diagrams.raft_logs import convert_entry
-from kvcore.raft.log import Log
 from kvcore.raft.messages import RequestVote
 from kvcore.raft.rules import Voter, can_grant_vote
 from kvcore.structs import FrozenStruct
 from kvcore.verify.raft_harness import RaftHarness
-from kvcore.viz.figure import Picture
-from kvcore.viz.serverlogs import plain_logs
 
 NAMES = ("n1", "n2", "n3", "n4", "n5")
-_MAX_ENTRIES = 8  # fit in a row of the picture
+# After this many terms, a search accepts a more common type of answer, which bounds its time.
+PATIENCE = 500
+_MAX_ENTRIES = 9
 
+Logs: TypeAlias = Mapping[str, tuple[int, ...]]  # by server, the terms of its entries
 LogEnds: TypeAlias = Mapping[str, tuple[int, int]]  # by server, its last entry's term and index
 
 
+class LeaderView(FrozenStruct):
+    """A leader's match indexes, in the order of `NAMES`, and its commit index."""
+
+    matches: tuple[int, ...]
+    commit: int
+
+
 class TermEnd(FrozenStruct):
-    """A group's state just before its leader crashes."""
+    """A group just before its leader crashes, and the leader's views since it was elected."""
 
     leader: str
-    logs: dict[str, Log]
-    matches: dict[str, int]
-    old_commit: int  # the leader's commit index before the replies of this term
-    new_commit: int
+    logs: Logs
+    views: tuple[LeaderView, ...]
 
-    @property
-    def ends(self) -> LogEnds:
-        """The term and index of each server's last entry."""
-        return {name: (log.last_term, log.last_index) for name, log in self.logs.items()}
 
-    def draw(self, notes: Mapping[str, str]) -> Picture:
-        """Draw the logs, with a note below the name of each server that has one."""
-        rows = {name: list(map(convert_entry, log.entries)) for name, log in self.logs.items()}
-        return plain_logs(rows, notes)
+def read_ends(logs: Logs) -> LogEnds:
+    """Return the term and index of each server's last entry."""
+    return {name: (terms[-1], len(terms)) for name, terms in logs.items()}
 
 
 def list_voters(ends: LogEnds, candidate: str) -> list[str]:
@@ -56,49 +54,44 @@ def list_winners(ends: LogEnds) -> list[str]:
     return [name for name in ends if 2 * len(list_voters(ends, name)) > len(ends)]
 
 
-def iter_term_ends(rng: Random, *, busy: float = 0) -> Iterator[TermEnd]:
-    """Yield the end of each term, forever. A new group starts when the logs get too long.
-
-    `busy` is the share of leaders that get many puts, and reach at least two followers.
-    """
+def iter_term_ends(rng: Random) -> Iterator[TermEnd]:
+    """Yield the end of each term, forever. A new group starts when the logs get too long."""
     while True:
         group = RaftHarness(NAMES, batching=False, check_invariants=False, trace_messages=False)
-        ends: LogEnds = dict.fromkeys(NAMES, (1, 1))
-        values = count(1)
-        is_healthy = rng.random() < 0.5  # in the first term, or few entries would ever commit
-        while max(index for _, index in ends.values()) < _MAX_ENTRIES:
+        logs: Logs = dict.fromkeys(NAMES, (1,))
+        is_healthy = rng.random() < 0.3  # in the first term, or few entries would ever commit
+        while max(map(len, logs.values())) < _MAX_ENTRIES:
+            ends = read_ends(logs)
             leader = rng.choice(list_winners(ends))
             group.elect(leader, *(name for name in list_voters(ends, leader) if name != leader))
-            old_commit = group[leader].commit
-            is_busy = not is_healthy and rng.random() < busy
-            puts = rng.randint(2, 5) if is_busy else rng.choice((0, 0, 1, 2))
-            for _ in range(min(puts, _MAX_ENTRIES - group.state(leader).last_index)):
-                group.put(leader, f"x={next(values)}")
+            for _ in range(min(rng.randint(0, 3), _MAX_ENTRIES - group.state(leader).last_index)):
+                group.put(leader, "x")
             if is_healthy:
                 group.deliver_all()
-            else:
-                _deliver_some(
-                    group, leader, rng.randint(2, 3) if is_busy else rng.randint(0, 2), rng
-                )
-            state = _read_state(group, leader, old_commit)
-            yield state
-            ends, is_healthy = state.ends, False
+            views = tuple(dict.fromkeys(_deliver_some(group, leader, rng)))
+            logs = {name: tuple(it.term for it in group.state(name).log.entries) for name in NAMES}
+            yield TermEnd(leader, logs, views)
+            is_healthy = False
+            group.drop()
             group.crash(leader)
             group.restart(leader)
 
 
-def _deliver_some(group: RaftHarness, leader: str, followers: int, rng: Random) -> None:
-    for follower in rng.sample([name for name in NAMES if name != leader], followers):
-        round_trip = [(leader, follower), (follower, leader)]
-        unanswered = [(leader, follower)] * rng.randint(0, 2)
-        for link in round_trip * rng.randint(1, 4) + unanswered:
-            if group.pending(*link):
-                group.deliver(*link)
-    group.drop()
+def _deliver_some(group: RaftHarness, leader: str, rng: Random) -> Iterator[LeaderView]:
+    """Let a few followers receive a few messages, and yield the leader's view as they reply."""
+    yield _read_view(group, leader)
+    followers = rng.sample([name for name in NAMES if name != leader], rng.choice((0, 0, 1, 2, 3)))
+    for follower in rng.choices(followers, k=rng.randint(2, 5) * len(followers)):
+        if group.pending(leader, follower):
+            group.deliver(leader, follower)
+            group.deliver(follower, leader)
+            yield _read_view(group, leader)
+    for follower in followers:
+        if group.pending(leader, follower) and rng.random() < 0.7:
+            group.deliver(leader, follower)  # its reply is lost
 
 
-def _read_state(group: RaftHarness, leader: str, old_commit: int) -> TermEnd:
-    logs = {name: group.state(name).log for name in NAMES}
+def _read_view(group: RaftHarness, leader: str) -> LeaderView:
     matches = {peer.name: peer.match for peer in group[leader].followers}
-    matches[leader] = logs[leader].last_index
-    return TermEnd(leader, logs, matches, old_commit, group[leader].commit)
+    matches[leader] = group.state(leader).last_index
+    return LeaderView(tuple(matches[name] for name in NAMES), group[leader].commit)

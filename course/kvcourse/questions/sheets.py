@@ -1,7 +1,10 @@
 """Write printable question sheets and their keys, as self-contained HTML."""
 
+import os
 import re
 from collections.abc import Sequence
+from contextlib import ExitStack
+from html import escape
 from pathlib import Path
 
 import kvcore
@@ -15,7 +18,7 @@ _STYLE = """
 body{font:10.5pt/1.35 sans-serif;max-width:175mm;margin:0 auto;padding:0 2mm}
 h1{font-size:15pt}h2{font-size:12pt;margin:10pt 0 0}p{margin:4pt 0}
 section{break-inside:avoid}code{display:inline-block}
-.blank{height:8mm;border-bottom:1px solid;margin-bottom:4pt}
+.blank{height:8mm;border-bottom:1px solid;margin-bottom:10pt}
 @media print{:root{color-scheme:only light}details{display:none}}
 """
 
@@ -46,15 +49,19 @@ def write_sheets(
         files[f"keys/{KEY_PREFIX}{version}.html"] = _format_key(version, questions, options)
         files[f"sheet-{version}.html"] = _format_sheet(version, questions)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    (folder / "keys").mkdir(mode=0o700)  # Windows applies the mode of a folder, but not of a file
-    for name, text in files.items():
-        (folder / name).touch(0o600, exist_ok=False)
-        (folder / name).write_bytes(text.encode())
+    with ExitStack() as undo:  # after a failed write, the folder is empty again
+        (folder / "keys").mkdir(mode=0o700)  # Windows applies a folder's mode, but not a file's
+        undo.callback((folder / "keys").rmdir)
+        for name, text in files.items():
+            (folder / name).touch(0o600, exist_ok=False)
+            undo.callback((folder / name).unlink)
+            (folder / name).write_bytes(text.encode())
+        undo.pop_all()
 
 
 def _check_folder(folder: Path) -> None:
-    if folder.exists() and any(folder.iterdir()):
-        raise ValueError(f"{folder} is not empty. Choose a new folder.")
+    if os.path.lexists(folder) and (not folder.is_dir() or any(folder.iterdir())):
+        raise ValueError(f"{folder} exists, and is not an empty folder. Choose a new name.")
     # Images and wheels contain the whole of these folders.
     packaged = [COURSE, Path(kvcore.__file__).resolve().parent]
     for parent in folder.resolve().parents:
@@ -71,6 +78,8 @@ def _format_key(version: int, questions: Sequence[KeyedQuestion], options: Seque
     bodies = [(it.title, it.format_html() + it.format_key_html()) for it in questions]
     command = " ".join(f"<code>{words}</code>" for words in ("kvcore questions DIR", *options))
     intro = f"<p>To write these files again with kvcore {kvcore.__version__}: {command}</p>"
+    answers = "".join(f"<li>{escape(question.format_answers())}</li>" for question in questions)
+    intro += f"<ol>{answers}</ol>"
     return _format_page(f"Key, version {version}", intro, bodies)
 
 
