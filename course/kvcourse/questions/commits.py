@@ -68,10 +68,10 @@ def _write_question(state: TermEnd, views: Sequence[LeaderView]) -> KeyedQuestio
     leader, log = state.leader, state.logs[state.leader]
     confirmed = [median_low(view.matches) for view in views]
     entries = join_words(f"{index} (term {log[index - 1]})" for index in confirmed)
+    first, then, now = (str(view.matches).replace(" ", "\N{NO-BREAK SPACE}") for view in views)
     commits = Part(
-        f"The match indexes that {leader} has for n1 to n5 were first {views[0].matches}, then "
-        f"{views[1].matches}, and are now {views[2].matches}. What is its commit index at each "
-        "of these three moments?",
+        f"The match indexes that {leader} has for n1 to n5 were first {first}, then {then}, and "
+        f"are now {now}. What is its commit index at each of these three moments?",
         ", ".join(str(view.commit) for view in views),
         f"At these moments, a majority has confirmed the log up to entry {entries}. Only an entry "
         f"of term {log[-1]} advances the commit index.",
