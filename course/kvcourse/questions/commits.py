@@ -34,8 +34,6 @@ def generate_commit_question(rng: Random) -> KeyedQuestion:
     ((stays, at_risk),) = rng.choices(list(_ANSWER_TYPES), list(_ANSWER_TYPES.values()))
     for attempt, state in enumerate(iter_term_ends(rng)):
         old_commit, now = state.views[0].commit, state.views[-1]
-        if min(now.matches) > now.commit:
-            continue  # The Raft paper also lets a leader commit an entry that every server has.
         earlier = [view for view in state.views[:-1] if median_low(view.matches) > old_commit]
         choices = [
             (*pair, now)
@@ -67,26 +65,27 @@ def _count_safe(state: TermEnd) -> int:
 def _write_question(state: TermEnd, views: Sequence[LeaderView]) -> KeyedQuestion:
     leader, log = state.leader, state.logs[state.leader]
     confirmed = [median_low(view.matches) for view in views]
-    entries = join_words(f"{index} (term {log[index - 1]})" for index in confirmed)
+    entries = [f"{index} (t{log[index - 1]})" for index in confirmed]
     first, then, now = (str(view.matches).replace(" ", "\N{NO-BREAK SPACE}") for view in views)
     commits = Part(
         f"The match indexes that {leader} has for n1 to n5 were first {first}, then {then}, and "
         f"are now {now}. What is its commit index at each of these three moments?",
         ", ".join(str(view.commit) for view in views),
-        f"At these moments, a majority has confirmed the log up to entry {entries}. Only an entry "
-        f"of term {log[-1]} advances the commit index.",
+        f"The last entry that a majority has confirmed is first {entries[0]}, then {entries[1]}, "
+        f"and now {entries[2]}. Only an entry of term {log[-1]} advances the commit index.",
     )
     mistake = f"Ignoring the own-term rule gives (a) {', '.join(map(str, confirmed))}."
     safe = _count_safe(state)
     if safe < confirmed[-1]:
         mistake += f" In (b), entry {safe + 1} is on a majority, but that doesn't make it safe."
     elif safe > views[-1].commit:
-        mistake += f" In (b), entry {safe} is not committed, but the next leader must have it."
+        mistake += f" In (b), entry {safe} is above the commit index, but every winner has it."
     return KeyedQuestion(
         "Commit",
         f"In a Raft group of five servers, {leader} leads term {log[-1]}, the highest so far. When "
         f"it was elected, its commit index was {state.views[0].commit}. The picture shows the logs "
-        "on disk now. Messages and replies may have been lost, and none is in flight.",
+        "on disk now. Messages and replies may have been lost, and none is in flight. A match "
+        "index is 0 until that server confirms an entry.",
         draw_logs(state.logs, leader),
         (commits, _ask_about_overwriting(state, safe)),
         mistake,
@@ -97,16 +96,19 @@ def _ask_about_overwriting(state: TermEnd, safe: int) -> Part:
     leader, winners = state.leader, list_winners(read_ends(state.logs))
     at_risk = range(safe + 1, len(state.logs[leader]) + 1)
     explanation = (
-        f"Only {join_words(winners)} have logs that are up to date enough for three votes. All of "
-        f"these logs match the leader's up to index {safe}"
+        f"The logs that are up to date enough for three votes are those of {join_words(winners)}, "
+        f"and they all match the leader's up to index {safe}."
     )
     if at_risk:
-        rivals = [name for name in winners if _count_shared(state, name) == safe]
-        explanation += f", but the leader's entry {safe + 1} is missing on {join_words(rivals)}"
+        rival = next(name for name in winners if _count_shared(state, name) == safe)
+        explanation += (
+            f" At index {safe + 1}, {rival} has another entry or none, so as leader it would "
+            "overwrite or truncate everything from there on."
+        )
     return Part(
         f"Now {leader} restarts before it sends anything more, and any server may campaign. Which "
         f"entries in the log of {leader} could the next leader overwrite or truncate? Write all "
         "their indexes, or “none”.",
         join_words(at_risk),
-        f"{explanation}.",
+        explanation,
     )

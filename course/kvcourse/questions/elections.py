@@ -59,6 +59,7 @@ def _write_question(logs: Logs, candidate: str, mistake: str) -> KeyedQuestion:
         for name in NAMES
         if name not in voters
     ]
+    rivals = f"These logs are more up to date, so their servers refuse: {join_words(refusals)}."
     votes = join_words(f"{name} gets {len(list_voters(ends, name))}" for name in NAMES)
     return KeyedQuestion(
         "Leader election",
@@ -70,8 +71,8 @@ def _write_question(logs: Logs, candidate: str, mistake: str) -> KeyedQuestion:
             Part(
                 f"The candidate is {candidate}. Which servers vote for it? Include its own vote.",
                 join_words(voters),
-                f"The log of {candidate} ends with entry {index} of term {term}. Only servers "
-                f"whose logs are more up to date refuse: {join_words(refusals)}.",
+                f"The log of {candidate} ends with entry {index} of term {term}. "
+                + (rivals if refusals else "No other log is more up to date."),
             ),
             Part(
                 "Which servers would win if they were the only candidate?",

@@ -86,8 +86,8 @@ def _explain_valid(calls: _Calls) -> _Key | None:
     if not 0 < len(orders) <= _MAX_ORDERS or by_request in orders or by_reply in orders:
         return None
     explanation = (
-        "Each get returns the latest put before it, and operations that don't overlap keep their "
-        "order. No other order is valid."
+        f"Each get returns the price of the latest put before it, or {INITIAL_PRICE} if there is "
+        "none, and operations that don't overlap keep their order. No other order is valid."
     )
     mistake = (
         f"Ordering the operations by their requests ({_spell(by_request)}) or replies, and "
@@ -113,13 +113,14 @@ def _explain_invalid(calls: _Calls, returns_to_initial: bool) -> _Key | None:
     if len(contradictions) != 1 or bool(to_initial) != returns_to_initial:
         return None
     evidence = ". ".join(
-        f"{a.name} ends before {b.name} begins, so {a.price} comes before {b.price}"
+        f"{a.name} ({a.operation} {a.price}) ends before {b.name} ({b.operation} {b.price}) "
+        f"begins, so the price is {a.price} and later {b.price}"
         for a, b in contradictions[0]
     )
     cause = f"no put writes {INITIAL_PRICE}" if to_initial else "each price is put only once"
     explanation = (
-        f"{evidence}. But {cause}. Accept any argument that finds this conflict, even if it names "
-        "other operations too."
+        f"{evidence}. But a price can't come back, because {cause}. Any argument that shows this "
+        "conflict is right, even if it also names other operations."
     )
     mistake = (
         "Checking each get by itself against the puts, and answering yes. One order must explain "

@@ -80,6 +80,7 @@ def iter_term_ends(rng: Random) -> Iterator[TermEnd]:
 def _deliver_some(group: RaftHarness, leader: str, rng: Random) -> Iterator[LeaderView]:
     """Let a few followers receive a few messages, and yield the leader's view as they reply."""
     yield _read_view(group, leader)
+    # Never all four, because the Raft paper also lets a leader commit what every server has.
     followers = rng.sample([name for name in NAMES if name != leader], rng.choice((0, 0, 1, 2, 3)))
     for follower in rng.choices(followers, k=rng.randint(2, 5) * len(followers)):
         if group.pending(leader, follower):
