@@ -84,8 +84,9 @@ def _write_question(state: TermEnd, views: Sequence[LeaderView]) -> KeyedQuestio
         "Commit",
         f"In a Raft group of five servers, {leader} leads term {log[-1]}, the highest so far. When "
         f"it was elected, its commit index was {state.views[0].commit}. The picture shows the logs "
-        "on disk now. Messages and replies may have been lost, and none is in flight. A match "
-        "index is 0 until that server confirms an entry.",
+        "on disk now. Messages and replies may have been lost, and none is in flight. A "
+        "follower's match index is 0 until it confirms an entry, and the leader's own is its last "
+        "index.",
         draw_logs(state.logs, leader),
         (commits, _ask_about_overwriting(state, safe)),
         mistake,

@@ -59,7 +59,7 @@ def _write_question(logs: Logs, candidate: str, mistake: str) -> KeyedQuestion:
         for name in NAMES
         if name not in voters
     ]
-    rivals = f"These logs are more up to date, so their servers refuse: {join_words(refusals)}."
+    rivals = f"A server refuses if its log is more up to date: {join_words(refusals)}."
     votes = join_words(f"{name} gets {len(list_voters(ends, name))}" for name in NAMES)
     return KeyedQuestion(
         "Leader election",

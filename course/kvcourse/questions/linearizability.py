@@ -117,10 +117,12 @@ def _explain_invalid(calls: _Calls, returns_to_initial: bool) -> _Key | None:
         f"begins, so the price is {a.price} and later {b.price}"
         for a, b in contradictions[0]
     )
-    cause = f"no put writes {INITIAL_PRICE}" if to_initial else "each price is put only once"
+    cause = "a price can't come back, because each is put only once"
+    if to_initial:
+        cause = f"the price can't return to {INITIAL_PRICE}, because no put writes that"
     explanation = (
-        f"{evidence}. But a price can't come back, because {cause}. Any argument that shows this "
-        "conflict is right, even if it also names other operations."
+        f"{evidence}. But {cause}. Any argument that shows this conflict is right, even if it "
+        "also names other operations."
     )
     mistake = (
         "Checking each get by itself against the puts, and answering yes. One order must explain "
