@@ -13,7 +13,7 @@ from statistics import median_low
 from kvcourse.questions.log_picture import draw_logs
 from kvcourse.questions.question import KeyedQuestion, Part, join_words
 from kvcourse.questions.raft_runs import (
-    PATIENCE,
+    MAX_STRICT_TERMS,
     LeaderView,
     TermEnd,
     iter_term_ends,
@@ -21,7 +21,7 @@ from kvcourse.questions.raft_runs import (
     read_ends,
 )
 
-# At how many moments the commit index stays, and which uncommitted entries can be overwritten.
+# At how many moments the commit index stays, and which entries above it can be overwritten.
 _ANSWER_TYPES = {
     **{(stays, at_risk): 2 for stays in (1, 2) for at_risk in ("none", "some", "all")},
     (3, "even one that a majority has confirmed"): 5,  # Figure 8
@@ -40,7 +40,7 @@ def generate_commit_question(rng: Random) -> KeyedQuestion:
             for pair in combinations(earlier, 2)
             if sum(view.commit == old_commit for view in (*pair, now)) == stays
         ]
-        if choices and (_classify_risk(state) == at_risk or attempt > PATIENCE):
+        if choices and (_classify_risk(state) == at_risk or attempt > MAX_STRICT_TERMS):
             return _write_question(state, rng.choice(choices))
     raise AssertionError("the runs never end")
 

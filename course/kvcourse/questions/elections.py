@@ -5,8 +5,8 @@ from random import Random
 from kvcourse.questions.log_picture import draw_logs
 from kvcourse.questions.question import KeyedQuestion, Part, join_words
 from kvcourse.questions.raft_runs import (
+    MAX_STRICT_TERMS,
     NAMES,
-    PATIENCE,
     LogEnds,
     Logs,
     iter_term_ends,
@@ -25,8 +25,8 @@ def generate_election_question(rng: Random) -> KeyedQuestion:
     ((votes, winners),) = rng.choices(list(_ANSWER_TYPES), list(_ANSWER_TYPES.values()))
     for attempt, state in enumerate(iter_term_ends(rng)):
         ends = read_ends(state.logs)
-        is_choosy = attempt <= PATIENCE
-        if is_choosy and len(list_winners(ends)) != winners:
+        is_strict = attempt <= MAX_STRICT_TERMS
+        if is_strict and len(list_winners(ends)) != winners:
             continue
         # A wrong rule is the real one, applied to a distorted view of the logs.
         distorted = {
@@ -36,7 +36,7 @@ def generate_election_question(rng: Random) -> KeyedQuestion:
         if len(list_winners(ends)) == 3:  # more winners test equal logs instead
             distorted["Comparing only terms"] = {name: (end[0], 0) for name, end in ends.items()}
         for candidate in rng.sample(NAMES, len(NAMES)):
-            if is_choosy and len(list_voters(ends, candidate)) != votes:
+            if is_strict and len(list_voters(ends, candidate)) != votes:
                 continue
             wrong = {rule: _format_answer(view, candidate) for rule, view in distorted.items()}
             if _format_answer(ends, candidate) not in wrong.values():

@@ -19,7 +19,7 @@ _GENERATORS: dict[str, Callable[[Random], KeyedQuestion]] = {
 LESSONS = tuple(_GENERATORS)
 
 
-def check_lesson(lesson: object) -> str:
+def normalize_lesson(lesson: object) -> str:
     """Return a lesson's number with its leading zero. Raises `ValueError` if it has no questions."""
     if (number := str(lesson).zfill(2)) not in LESSONS:
         raise ValueError(f"Lesson {lesson!r} has no questions. Choose one of {', '.join(LESSONS)}.")
@@ -28,7 +28,7 @@ def check_lesson(lesson: object) -> str:
 
 def generate_question(lesson: str | int, seed: str | int) -> KeyedQuestion:
     """Return a question on a lesson. Within a release, a seed gives the same one everywhere."""
-    number = check_lesson(lesson)
+    number = normalize_lesson(lesson)
     return _GENERATORS[number](Random(f"{seed}/{number}"))
 
 
@@ -44,7 +44,7 @@ def practice(lesson: str | int, *, seed: str | int | None = None) -> None:
     """
     seed = secrets.randbelow(10**6) if seed is None else seed
     question = generate_question(lesson, seed)
-    again = escape(f'practice("{check_lesson(lesson)}", seed={seed!r})')
+    again = escape(f'practice("{normalize_lesson(lesson)}", seed={seed!r})')
     show_html(
         f"{question.format_html()}<details><summary><b>Answer</b> (open after you have written "
         f"yours down)</summary>{question.format_key_html()}"

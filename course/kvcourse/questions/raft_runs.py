@@ -11,7 +11,7 @@ from kvcore.verify.raft_harness import RaftHarness
 
 NAMES = ("n1", "n2", "n3", "n4", "n5")
 # After this many terms, a search accepts a more common type of answer, which bounds its time.
-PATIENCE = 500
+MAX_STRICT_TERMS = 500
 _MAX_ENTRIES = 9
 
 Logs: TypeAlias = Mapping[str, tuple[int, ...]]  # by server, the terms of its entries
