@@ -38,6 +38,12 @@ def list_exercise_ids() -> list[str]:
     )
 
 
+def get_check_version(exercise_id: str) -> int:
+    """Return the current version of an exercise's check."""
+    _import_package()  # names the cause if the course is missing or shadowed
+    return int(sys.modules["kvcourse"].CHECK_VERSIONS.get(exercise_id, 1))
+
+
 def _import_package() -> ModuleType:
     try:
         return importlib.import_module(_PACKAGE)
