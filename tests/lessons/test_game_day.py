@@ -70,4 +70,3 @@ def test_check_is_not_timed_as_a_call_of_the_solution_in_its_file(monkeypatch):
 def test_picture_names_promotions():
     day = reference_day(seed=2)
     assert ">v2 promoted<" in day.draw().svg
-    assert day.draw(detailed=True).svg == day.draw().svg

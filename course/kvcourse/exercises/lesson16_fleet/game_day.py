@@ -59,7 +59,7 @@ class GameDayResult(FrozenStruct):
     seed: int
     problem: tuple[str, str, str] | None
     trace: tuple[str, ...]
-    draw: Callable[..., Picture]
+    draw: Callable[[], Picture]
     changes: tuple[dict[str, float | str], ...]  # see Fleet.list_changes
     client_error: BaseException | None  # the first error that ended a client's `follow`
 
