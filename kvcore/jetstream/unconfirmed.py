@@ -43,7 +43,7 @@ _CODEC = MsgpackCodec[Change](Change, ValueError)
 class UnconfirmedChanges(dict[int, Change]):
     """The unconfirmed changes by group ID, loaded from `records`. Part of the meta group's state.
 
-    Servers of 0.6.9 don't keep them, so no command's outcome may depend on them.
+    No command's outcome may depend on them, because a stored log of 0.6.9 was written without them.
     """
 
     def __init__(self, records: Records) -> None:

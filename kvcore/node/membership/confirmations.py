@@ -135,7 +135,7 @@ class Confirmations:
         hello = self._routes.hello(leader)
         if leader == self._view.own:
             self.on_query(leader, query)
-        elif hello is not None and (hello.confirms_edits if is_edit else hello.confirms_changes):
+        elif hello is not None and (hello.confirms_edits or not is_edit):
             self._routes.send(leader, query)
 
     def on_query(self, peer: str, query: ChangeQuery) -> None:
