@@ -148,7 +148,7 @@ def test_every_internal_link_leads_to_a_file_and_its_anchor(site):
     assert sorted((path, url.geturl()) for path, url in internal if not is_alive(url)) == []
     targets = {(path, url.path.removeprefix("site/")) for path, url in internal}
     assert targets >= {
-        ("index.html", "docs/README.html"),
+        ("index.html", "source/README.html"),
         ("lessons/13_fault_injection_testing.html", "docs/testing.html"),
         ("lessons/conclusion.html", "docs/tour.html"),
         ("api/kvcore/lab.html", "docs/like-nats.html"),
