@@ -9,12 +9,15 @@ from tests.interop.client_view import (
     DOCUMENT,
     PERMITTED,
     SHOWN_REQUESTS,
+    SUCCESSES,
     check_allow_list,
+    describe_fault,
+    describe_moments,
     find_differences,
     load_recording,
     render_document,
 )
-from tests.support.client_view import Rows
+from tests.support.client_view import FAULTS, Rows
 
 
 @pytest.fixture(scope="module")
@@ -32,16 +35,19 @@ def test_document_matches_recording(record):
 
 
 @pytest.mark.parametrize("server", ["kvcore", "nats-server"])
-def test_document_shows_each_recorded_row_once(record, server):
-    lines = DOCUMENT.read_text().splitlines()
-    table = [line.strip("| ").split(" | ") for line in lines if line.startswith("| ")]
-    shown = [
-        (row, outcomes)
-        for servers, rows, *outcomes in table
-        if servers in (server, "both")
-        for row in rows.split(", ")
-    ]
-    assert sorted(shown) == sorted(
-        (row, [outcomes[request] for request in SHOWN_REQUESTS])
-        for row, outcomes in record[server].items()
-    )
+def test_document_shows_each_row_with_a_failed_request(record, server):
+    sections = dict(part.split("\n", 1) for part in DOCUMENT.read_text().split("\n## "))
+    shown = {}
+    for fault in FAULTS:
+        rows = {label: row for row, label in describe_moments(fault).items()}
+        for line in sections[describe_fault(fault)].strip().splitlines()[2:]:
+            moment, name, *outcomes = line.strip("| ").split(" | ")
+            if name == server:
+                shown[rows[moment]] = outcomes
+
+    for row, outcomes in record[server].items():
+        expected = [outcomes[request] for request in SHOWN_REQUESTS]
+        if row in shown:
+            assert shown[row] == expected
+        else:
+            assert SUCCESSES.issuperset(expected), row
