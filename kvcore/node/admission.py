@@ -1,5 +1,6 @@
 """The meta leader's checks of a request to create or edit a stream, before it proposes it.
 
+    it edits a bucket with a custom store, which has no settings    → reject it
     it would make a mirror or source miss messages                  → reject it
     all configurations together would exceed their limit            → reject it
     it takes a name or a subject that old replicas may still serve  → wait briefly, then reject it
@@ -26,6 +27,7 @@ from kvcore.jetstream.stream.source_rules import check_origin_retention
 from kvcore.jetstream.unconfirmed import Change
 from kvcore.limits import Nanos
 from kvcore.nats.subject import any_overlap
+from kvcore.node.config import NodeConfig
 from kvcore.node.consensus.meta_log import MetaLog
 from kvcore.node.replies import ApiReplies
 from kvcore.structs import FrozenStruct
@@ -54,6 +56,7 @@ class Admission:
 
     def __init__(
         self,
+        config: NodeConfig,
         clock: Clock,
         replies: ApiReplies,
         meta: MetaLog,
@@ -61,6 +64,7 @@ class Admission:
         view: PlacementView | None,
         confirmations: ChangeTracker | None,
     ) -> None:
+        self._config = config
         self._clock = clock
         self._replies = replies
         self._meta = meta
@@ -123,7 +127,10 @@ class Admission:
 
         change = self._find_conflict(request, before) if self._confirmations else None
         is_full = self._waiting_bytes >= limits.MAX_WAITING_READS_BYTES
-        if change is None:
+        is_edit = before is not None and isinstance(request.command, UpdateStream)
+        if is_edit and self._config.select_custom_store(request.config.name):
+            self._reject(request, errors.BAD_REQUEST)
+        elif change is None:
             error = check_origin_retention(request.config, before, self._list_configs())
             if error := error or self._check_total_size(request.config):
                 self._reject(request, error)
