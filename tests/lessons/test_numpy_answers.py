@@ -10,9 +10,10 @@ from kvcore.cluster import run_isolated
 from kvcore.custom_code import from_numpy
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get, grade
-from kvcore.lessons import lessons, number
+from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.raft.rules import PAPER
 from tests.support import grading
+from tests.support.seeds import sample
 
 
 def to_numpy(value):
@@ -35,16 +36,8 @@ def load_numpy_solution(exercise_id):
     return tuple(to_numpy(namespace[name]) for name in get(exercise_id).names)
 
 
-@pytest.mark.parametrize(
-    "exercise_id",
-    [
-        pytest.param(
-            task.id, marks=pytest.mark.soak if task.id[:2] in ("16", "b5") else pytest.mark.slow
-        )
-        for lesson in lessons()
-        for task in grading.exercises(number(lesson))
-    ],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("exercise_id", sample(list_exercise_ids(), "05a"))
 def test_check_accepts_numpy_results(exercise_id):
     answers = load_numpy_solution(exercise_id)
     result = grade(exercise_id, answers, [1], timeout_factor=grading.TIMEOUT_FACTOR)

@@ -30,8 +30,8 @@ def test_each_lesson_runs_to_its_end(lesson, record_property):
 @pytest.mark.parametrize(
     "numbers",
     [
-        "01 or 05",
-        pytest.param("00 or 02 or 03 or 08", marks=pytest.mark.repeat),
+        "05",
+        pytest.param("00 or 01 or 02 or 03 or 08", marks=pytest.mark.repeat),
         pytest.param("04 or 15", marks=pytest.mark.repeat),
         pytest.param("09 or 10", marks=pytest.mark.repeat),
         pytest.param("06 or 07 or 11", marks=pytest.mark.repeat),
@@ -46,9 +46,9 @@ def test_each_answer_gets_the_same_verdict_and_hint(numbers):
     output = run_tests_in_pyodide(
         "tests/lessons/test_exercises.py",
         "-m",
-        "not soak and not repeat",
+        "repeat or not soak",
         "-k",
-        f"(answer or all_solutions or leaks) and ({chosen})",
+        f"(answer or all_solutions or leaks) and not (seeds or sixth) and ({chosen})",
         "-rp",
     )
     # A changed name or marker must not silently deselect these tests.

@@ -22,7 +22,7 @@ from tests.support.diagram_geometry import find_collisions, texts
 from tests.support.histories import parse_history
 
 pytestmark = pytest.mark.xdist_group("questions")  # one process generates them for all tests
-each_count = pytest.mark.parametrize("count", [3, pytest.param(200, marks=pytest.mark.slow)])
+each_count = pytest.mark.parametrize("count", [3, pytest.param(200, marks=pytest.mark.repeat)])
 
 
 @cache
@@ -153,7 +153,7 @@ def measure_best_guess(answers):
     return Counter(answers).most_common(1)[0][1] / len(answers)
 
 
-@pytest.mark.slow
+@pytest.mark.repeat
 def test_no_fixed_answer_wins_an_election_question():
     questions = generate("04", 200)
     # Chance is 1 in 16 sets that contain the candidate, and 1 in 16 majorities. The best of
@@ -167,7 +167,7 @@ def test_no_fixed_answer_wins_an_election_question():
     assert measure_best_guess([question.parts[1].answer for question in questions]) < 2.2 / 16
 
 
-@pytest.mark.slow
+@pytest.mark.repeat
 def test_no_fixed_answer_wins_a_commit_question():
     stays, rows, chances = [], [], []
     for question in generate("05", 200):
@@ -182,7 +182,7 @@ def test_no_fixed_answer_wins_a_commit_question():
         assert measure_best_guess(answers) < 2 * mean(chances)
 
 
-@pytest.mark.slow
+@pytest.mark.repeat
 @pytest.mark.parametrize(
     "clue",
     [

@@ -28,6 +28,7 @@ SAMPLE = Path(__file__).with_name("sample")  # exercises that exist only for tes
 RIGHT_COUNT = 2
 WRONG_COUNT = 3
 TIMEOUT_FACTOR = 20.0
+ALL = slice(None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,12 +76,12 @@ def grade_stubs(notebook: Path) -> list[Grade]:
     return grades
 
 
-def grade_right(lesson: str, seeds: Iterable[int], limit: int | None = None) -> list[Grade]:
-    """Grade the first `limit` solutions (by default, all) of each exercise in a lesson."""
+def grade_right(lesson: str, seeds: Iterable[int], which: slice = ALL) -> list[Grade]:
+    """Grade a slice of the solutions of each exercise in a lesson."""
     seed_list = list(seeds)
     grades = []
     for task in exercises(lesson):
-        for solution in right_answers(task.id)[:limit]:
+        for solution in right_answers(task.id)[which]:
             result = grade(
                 task.id, solution.ordered(task.names), seed_list, timeout_factor=TIMEOUT_FACTOR
             )
@@ -88,33 +89,32 @@ def grade_right(lesson: str, seeds: Iterable[int], limit: int | None = None) -> 
     return grades
 
 
-def grade_wrong(lesson: str) -> list[Grade]:
-    """Grade each wrong answer with the default seeds, as a learner's check would."""
+def grade_wrong(lesson: str, which: slice = ALL) -> list[Grade]:
+    """Grade a slice of each exercise's wrong answers with the default seeds, as `check` would."""
     return [
         Grade(task.id, approach, hint, grade(task.id, answers))
-        for task, approach, answers, hint in _iter_wrong_answers(lesson)
+        for task in exercises(lesson)
+        for approach, answers, hint in list(_iter_wrong_answers(task))[which]
     ]
 
 
-def _iter_wrong_answers(lesson: str) -> Iterator[tuple[Exercise, str, tuple[object, ...], str]]:
-    """Yield the exercise, approach, values and expected hint ID of each wrong answer."""
-    for task in exercises(lesson):
-        for number, (value, key) in enumerate(task.distractors, start=1):
-            yield task, f"distractor_{number}", (value,), task.hint(key)[0]
-        for name, answer in load_wrong_answers(task.id).items():
-            yield task, name, answer.ordered(task), task.hint(answer.hint)[0]
+def _iter_wrong_answers(task: Exercise) -> Iterator[tuple[str, tuple[object, ...], str]]:
+    """Yield the approach, values and expected hint ID of each wrong answer."""
+    for number, (value, key) in enumerate(task.distractors, start=1):
+        yield f"distractor_{number}", (value,), task.hint(key)[0]
+    for name, answer in load_wrong_answers(task.id).items():
+        yield name, answer.ordered(task), task.hint(answer.hint)[0]
 
 
 def find_gaps(lesson: str) -> list[str]:
     """Describe each right or wrong reference answer that a lesson still lacks."""
     gaps: list[str] = []
-    counted = [(task.id, hint) for task, _, _, hint in _iter_wrong_answers(lesson)]
     for task in exercises(lesson):
         needed = RIGHT_COUNT if task.kind == "code" else 1
         have = len(right_answers(task.id))
         if have < needed:
             gaps.append(f"{task.id} has {have} right answers of {needed}")
-        hints = [hint for key, hint in counted if key == task.id]
+        hints = [hint for _, _, hint in _iter_wrong_answers(task)]
         if len(hints) < WRONG_COUNT:
             gaps.append(f"{task.id} has {len(hints)} wrong answers of {WRONG_COUNT}")
         unused = [key for key in task.wrong if f"{task.id}.{key}" not in hints]
