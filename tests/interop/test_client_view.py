@@ -11,7 +11,6 @@ from tests.interop.client_view import (
     SHOWN_REQUESTS,
     SUCCESSES,
     check_allow_list,
-    describe_fault,
     describe_moments,
     find_differences,
     load_recording,
@@ -40,7 +39,7 @@ def test_document_shows_each_row_with_a_failed_request(record, server):
     shown = {}
     for fault in FAULTS:
         rows = {label: row for row, label in describe_moments(fault).items()}
-        for line in sections[describe_fault(fault)].strip().splitlines()[2:]:
+        for line in sections[fault.title.capitalize()].strip().splitlines()[2:]:
             moment, name, *outcomes = line.strip("| ").split(" | ")
             if name == server:
                 shown[rows[moment]] = outcomes

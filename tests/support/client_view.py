@@ -282,27 +282,27 @@ class Scenario:
 
 FAULTS = (
     Scenario(
-        *("A", "both followers SIGSTOP, client on the leader", "n1"),
+        *("A", "both followers paused, client on the leader", "n1"),
         *(("pause", "n2", "n3"), has_stepped_down, ("resume", "n2", "n3")),
         late_text="after the leader stepped down",
     ),
     Scenario(
-        *("B", "leader and another SIGSTOP, client on the third", "n3"),
+        *("B", "leader and another paused, client on the third", "n3"),
         *(("pause", "n1", "n2"), has_no_meta, ("resume", "n1", "n2")),
     ),
     Scenario(
-        *("C", "both followers SIGKILL, client on the leader", "n1"),
+        *("C", "both followers killed, client on the leader", "n1"),
         *(("kill", "n2", "n3"), has_stepped_down, ("start", "n2")),
         late_text="after the leader stepped down",
         recovered_text="one server restarted",
     ),
     Scenario(
-        *("D", "leader SIGKILL, client on a follower", "n2"),
+        *("D", "leader killed, client on a follower", "n2"),
         *(("kill", "n1"), is_acked, ("start", "n1")),
         late_text="after failover",
     ),
     Scenario(
-        *("E", "leader and another SIGKILL, client on the third", "n3"),
+        *("E", "leader and another killed, client on the third", "n3"),
         *(("kill", "n1", "n2"), has_no_meta, ("start", "n1")),
         recovered_text="one server restarted",
     ),
