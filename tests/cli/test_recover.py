@@ -193,6 +193,7 @@ def test_store_salvaged_after_any_damage_serves_what_is_left(tmp_path, capsys, e
 
 @pytest.mark.slow
 @pytest.mark.parametrize("engine", ["file", "rocksdb"])
+@pytest.mark.sweep
 def test_recovered_server_serves_data_and_replicates_to_new_servers(engine):
     with cluster("kvcore", 3) as servers:
         config = {"name": "S", "subjects": ["s"], "num_replicas": 3, "storage": "file"}

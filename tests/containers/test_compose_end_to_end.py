@@ -116,10 +116,12 @@ def test_lab_runs_unprivileged_and_reaches_servers(stack: ComposeProject) -> Non
     assert in_lab("python3", "-c", RUN_TWICE, cell).split() == ["1", "2"]
 
 
-def test_lab_validates_part_one(stack: ComposeProject) -> None:
-    validate = re.search(r"exec lab sh -c '(.*)'", GUIDE)
-    summary = stack.do("exec", "-T", "lab", "sh", "-c", validate[1]).splitlines()[-1]
-    assert re.search(r"= \d+ passed(, \d+ warnings?)? in", summary)
+@pytest.mark.parametrize("options", ["-k 03_", ""], ids=["one lesson", "all"])
+@pytest.mark.sweep
+def test_lab_validates_part_one(stack: ComposeProject, options: str) -> None:
+    validate = re.search(r"exec lab sh -c '(.*)'", GUIDE)[1]
+    summary = stack.do("exec", "-T", "lab", "sh", "-c", f"{validate} {options}").splitlines()[-1]
+    assert re.search(r"= \d+ passed(, \d+ (deselected|warnings?))* in", summary)
 
 
 @pytest.mark.soak

@@ -85,6 +85,7 @@ class MatchesReplies(RaftResendsUnacked):
     "consensus", [SmallRaft, RaftPipelined, RaftResendsUnacked, MatchesReplies]
 )
 @pytest.mark.parametrize(("count", "size"), [(60, 30_000), (1200, 100)])
+@pytest.mark.sweep("60-30000")
 def test_follower_catches_up_from_large_backlog(monkeypatch, consensus, count, size):
     monkeypatch.setattr(limits, "MAX_APPEND_BYTES", 20_000)
     monkeypatch.setattr(limits, "MAX_PEER_FRAME_BYTES", 80_000)

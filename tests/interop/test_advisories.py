@@ -43,12 +43,14 @@ def record_facts(kind: str, case: str) -> tuple[Fact, ...]:
 
 @pytest.mark.parametrize("server", ["kvcore", pytest.param("simulator", marks=pytest.mark.soak)])
 @pytest.mark.parametrize("case", ADVISORY_CASES)
+@pytest.mark.sweep
 def test_advisories_match_nats_server(case: str, server: str) -> None:
     require("go")
     found = compare(record_facts(server, case), record_facts("nats-server", case), ALLOWED)
     assert not found, f"{len(found)} facts differ:\n" + "\n".join(found)
 
 
+@pytest.mark.repeat
 def test_every_allowed_difference_of_an_advisory_is_needed() -> None:
     require("go")
     facts = [fact for case in ADVISORY_CASES for fact in record_facts("nats-server", case)]

@@ -68,6 +68,7 @@ def transcriber() -> Iterator[Transcriber]:
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
+@pytest.mark.sweep("article", "create_update")
 def test_output_and_exit_codes_match_nats_server(transcriber: Transcriber, script: str) -> None:
     ours, theirs = transcriber.of(script)
     found = compare(ours, theirs, Masks(DIFFERENCES))
@@ -92,6 +93,7 @@ def _differ(one: TranscriptEntry, other: TranscriptEntry) -> list[str]:
     return compare([one], [other], Masks(DIFFERENCES))
 
 
+@pytest.mark.repeat
 def test_every_listed_difference_is_needed(transcriber: Transcriber) -> None:
     unused = set(DIFFERENCES)
     for script in SCRIPTS:

@@ -75,6 +75,7 @@ def run_on_nats(notebook):
     "lesson",  # lesson 10 races its handlers against timers of a second
     [pytest.param(name, marks=pytest.mark.serial) if name == "10" else name for name in LESSONS],
 )
+@pytest.mark.sweep("03")
 def test_lesson_gives_the_same_outputs_on_nats_servers(lesson, monkeypatch):
     require("go")
     monkeypatch.setenv("NATS_URL", "nats://127.0.0.1:1")  # a lesson that used it would fail

@@ -91,6 +91,7 @@ def grade_edit(key, old, new):
 
 
 @pytest.mark.parametrize(("key", "seconds"), [("06b", 10), ("06b", 30), ("16a", 10)])
+@pytest.mark.sweep("16a")
 def test_retry_with_long_pauses_passes(key, seconds):
     result = grade_edit(key, "sleep(0.2)", f"sleep({seconds})")
     assert result.status == "PASS", result.text

@@ -40,6 +40,7 @@ WITH_LIVE_PLAYER = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", WITH_LIVE_PLAYER)
+@pytest.mark.sweep("00_")
 def test_later_cells_run_after_a_fork(path):
     require_for(path)
     notebook = read(path)

@@ -40,6 +40,7 @@ def test_tolerates_connection_loss_while_client_closes():
         ("skipped fsync", "outage", True),
     ],
 )
+@pytest.mark.sweep("outage")
 def test_seed_search_needs_an_aimed_fault_for_one_bug(change, faults, is_found):
     runs = (run_with_faults(seed, faults, find_build(change)) for seed in range(SEEDS_COUNT))
     assert any(run.violations for run in runs) == is_found

@@ -43,6 +43,7 @@ HINTS = {  # None for a right answer
 @pytest.mark.parametrize(
     "seconds", [0.5, 5, *(pytest.param(n, marks=pytest.mark.repeat) for n in (1, 2, 3, 10))]
 )
+@pytest.mark.sweep("acquire_create_and")
 def test_own_timeout_changes_the_verdict_only_if_it_is_mishandled(function, on_timeout, seconds):
     is_release = function.__name__.startswith("release")
 

@@ -13,7 +13,6 @@ from kvcore.lab.checks.exercise import get, grade
 from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.raft.rules import PAPER
 from tests.support import grading
-from tests.support.seeds import sample
 
 
 def to_numpy(value):
@@ -37,7 +36,8 @@ def load_numpy_solution(exercise_id):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("exercise_id", sample(list_exercise_ids(), "05a"))
+@pytest.mark.parametrize("exercise_id", list_exercise_ids())
+@pytest.mark.sweep("05a")
 def test_check_accepts_numpy_results(exercise_id):
     answers = load_numpy_solution(exercise_id)
     result = grade(exercise_id, answers, [1], timeout_factor=grading.TIMEOUT_FACTOR)

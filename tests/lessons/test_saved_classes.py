@@ -211,6 +211,7 @@ def test_code_in_the_text_runs_when_pasted(folder, lesson):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("timeout_ms", ["randint(1500, 3000)", "randint(150, 300) * 2**self.term"])
+@pytest.mark.sweep
 def test_build_4_experiments_wait_for_slow_elections(folder, timeout_ms):
     cells, start = solve("b4", folder)
     slow_down = f"Elections.election_timeout = lambda self: self.rng.{timeout_ms} * 10**6"

@@ -106,6 +106,7 @@ def test_player_matches_every_step(name):
     "seed", [2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (3, 4))]
 )
 @pytest.mark.parametrize("name", SETTINGS)
+@pytest.mark.sweep("new-disk")
 def test_player_matches_every_step_of_more_runs(name, seed):
     check_run(name, seed)
 

@@ -66,6 +66,7 @@ async def assert_writable(js):
 
 @pytest.mark.parametrize("fault", ["slow_links", "slow_disk"])
 @pytest.mark.parametrize("seconds", [0.02, 2])
+@pytest.mark.sweep("0.02")
 def test_bucket_survives_a_crash_after_a_slower_server_replaces_a_dead_one(fault, seconds):
     async def main(cluster):
         js = await create_bucket(cluster, 3)

@@ -71,6 +71,7 @@ async def assert_all_serve(clients):
         ("- - full", "interval"),
     ],
 )
+@pytest.mark.sweep
 def test_no_server_grows_while_a_fault_lasts(row, sync, monkeypatch):
     async def scenario():
         clients = {name: await simulation.connect(servers=[url]) for name, url in urls.items()}

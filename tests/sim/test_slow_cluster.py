@@ -48,6 +48,7 @@ async def measure_failover(simulation):
     [(3, "crash"), (3, "restart"), pytest.param(5, "power_cut", marks=pytest.mark.repeat)],
 )
 @pytest.mark.parametrize(("disk", "link"), [(0.35, 0), (2, 0), (0, 0.35), (0, 2), (2, 2)])
+@pytest.mark.sweep
 def test_leader_is_elected_and_stays(servers, fault, disk, link):
     async def scenario():
         await create_bucket(simulation)

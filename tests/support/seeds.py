@@ -1,10 +1,9 @@
-"""Seeds, lessons and other sweeps: a few cases in each CI run, and the others in `make soak`.
+"""Seeds and lessons as test parameters: a few in each CI run, and the others in `make soak`.
 
 `make soak SEEDS=200-1200` runs the fault-injection tests with these seeds and nothing else.
 """
 
 import os
-from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -29,13 +28,6 @@ def fault_run_seeds(quick: int, *, slow: int, repeat: int) -> list:
         return seeds(quick, slow=slow, repeat=repeat)
     first, _, end = seed_range.partition("-")
     return [pytest.param(seed, marks=pytest.mark.soak) for seed in range(int(first), int(end))]
-
-
-def sample(cases: Iterable, *kept: object) -> list:
-    """Return the cases as parameters, marked `repeat` except for those that CI keeps."""
-    cases = list(cases)
-    assert all(case in cases for case in kept), f"{kept} are not all among {cases}"
-    return [pytest.param(case, marks=() if case in kept else pytest.mark.repeat) for case in cases]
 
 
 def sample_notebooks(*numbers: str, serial_if_real: bool = False) -> list:

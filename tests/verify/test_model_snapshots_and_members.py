@@ -79,6 +79,7 @@ def test_raft_survives_snapshot_and_membership_changes():
     ids=["snapshot", "late disks", "repeated chunks", "snapshot and members", "members", "memory"],
 )
 @pytest.mark.parametrize("states", [25_000, pytest.param(100_000, marks=pytest.mark.repeat)])
+@pytest.mark.sweep
 def test_raft_survives_large_search_of_snapshots_and_membership_changes(
     start, driver, spares, bounds, states
 ):

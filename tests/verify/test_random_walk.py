@@ -50,6 +50,7 @@ def test_correct_raft_is_safe(options, names, count, auto_sync):
     ],
 )
 @pytest.mark.parametrize("names", ["abc", "abcde"])
+@pytest.mark.sweep
 def test_raft_is_safe_when_disks_are_wiped(names, count, auto_sync):
     found = find_failure(count, names, reads=True, wipes=True, auto_sync=auto_sync)
     assert found is None, str(found[0])
