@@ -27,4 +27,4 @@ Teaching with it:
 This module has no imports, which keeps server startup fast and memory use low.
 """
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"

@@ -63,7 +63,7 @@ def installed(tmp_path_factory):
 
 def test_the_command_line_works_without_the_course(installed, tmp_path):
     programs, _ = installed
-    assert run(programs / "kvcore", "--version", cwd=tmp_path) == "kvcore 0.7.0\n"
+    assert run(programs / "kvcore", "--version", cwd=tmp_path) == "kvcore 0.8.0\n"
     assert "seed 1: " in run(programs / "kvcore", "sim", "--seed", "1", cwd=tmp_path)
 
 
