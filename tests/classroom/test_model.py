@@ -165,7 +165,6 @@ def kill_and_finish(random, arguments):
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.repeat) for seed in range(2, 40))]
 )
-@pytest.mark.sweep
 def test_random_term_matches_a_model(seed, monkeypatch, capsys):
     random, model, downloads = Random(seed), Model(is_canvas=seed % 2 == 0), []
     write({"roster.csv": GRADEBOOK if model.is_canvas else WORKSHEET}, ".")

@@ -152,7 +152,6 @@ REFUSED = "No new rollout was started, because {} had not ended.".format
         ),
     ],
 )
-@pytest.mark.sweep
 def test_status_is_that_of_the_newest_rollout(script, statuses, stable, remarks, monkeypatch):
     monkeypatch.syspath_prepend(HOME)
     modules = runpy.run_path(str(HOME / "rollout.py")) | runpy.run_path(str(HOME / "control.py"))

@@ -46,9 +46,9 @@ def test_each_answer_gets_the_same_verdict_and_hint(numbers):
     output = run_tests_in_pyodide(
         "tests/lessons/test_exercises.py",
         "-m",
-        "repeat or not soak",
+        "not soak and not repeat",
         "-k",
-        f"(answer or all_solutions or leaks) and not (seeds or sixth) and ({chosen})",
+        f"(answer or all_solutions or leaks) and not (third or sixth) and ({chosen})",
         "-rp",
     )
     # A changed name or marker must not silently deselect these tests.

@@ -52,7 +52,6 @@ def copy_cell(cell):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", sample_notebooks("12", "15", serial_if_real=True))
-@pytest.mark.sweep
 def test_the_text_holds_with_another_seed_and_every_cell_run_twice(path):
     notebook = read_with_seed(path, 2)
     code = [cell for cell in notebook.cells if cell.cell_type == "code"]
