@@ -8,7 +8,7 @@ from functools import cache
 
 from kvcore.classroom.submissions import parse_cells
 from kvcore.lab.checks.answers import right_answers
-from kvcore.lab.checks.exercise_modules import list_exercise_ids
+from kvcore.lab.exercise_modules import list_exercise_ids
 
 _PLACEHOLDER = re.compile(r"value=Ellipsis|id='NotImplementedError'")  # in a dumped syntax tree
 _CHECKED = re.compile(r"""\bcheck\(["']\w+["'],([^)]*)""")

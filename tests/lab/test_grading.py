@@ -5,8 +5,8 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from kvcore.lab.checks.exercise_modules import import_exercise
 from kvcore.lab.checks.feedback import Rejected, passed
+from kvcore.lab.exercise_modules import import_exercise
 from tests.support import grading, wrong_answers
 
 pytestmark = pytest.mark.usefixtures("sample_course")

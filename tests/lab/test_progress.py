@@ -11,7 +11,7 @@ from kvcore import lessons
 from kvcore.lab import check, hint, progress, progress_file
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get
-from kvcore.lab.checks.exercise_modules import list_exercise_ids
+from kvcore.lab.exercise_modules import list_exercise_ids
 from kvcore.lesson_copies import MANIFEST
 
 

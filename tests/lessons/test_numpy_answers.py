@@ -10,7 +10,7 @@ from kvcore.cluster import run_isolated
 from kvcore.custom_code import from_numpy
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get, grade
-from kvcore.lab.checks.exercise_modules import list_exercise_ids
+from kvcore.lab.exercise_modules import list_exercise_ids
 from kvcore.raft.rules import PAPER
 from tests.support import grading
 

@@ -6,8 +6,8 @@ import pytest
 
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get, grade
-from kvcore.lab.checks.exercise_modules import list_exercise_ids
 from kvcore.lab.checks.traceback_text import find_functions
+from kvcore.lab.exercise_modules import list_exercise_ids
 from tests.support.grading import TIMEOUT_FACTOR
 
 FUNCTIONS = {

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import get
-from kvcore.lab.checks.exercise_modules import import_exercise
+from kvcore.lab.exercise_modules import import_exercise
 
 # Solutions are in modules such as `a_lock`. The fleet example implements lesson 16's components.
 _SOLUTION_ACCESS = (

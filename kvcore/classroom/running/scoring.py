@@ -21,9 +21,9 @@ from kvcore.cluster.notebook.shell import running_ipython
 from kvcore.lab.checks.answer_output import AnswerOutput
 from kvcore.lab.checks.answers import right_answers
 from kvcore.lab.checks.exercise import Exercise, get, grade_own_work
-from kvcore.lab.checks.exercise_modules import import_exercise
 from kvcore.lab.checks.feedback import CheckResult, VerdictStatus
 from kvcore.lab.checks.inheritance import is_course_code
+from kvcore.lab.exercise_modules import import_exercise
 
 _Answers = tuple[object, ...]
 _MAX_INPUTS = 100  # so that a loop that asks until it gets an answer ends

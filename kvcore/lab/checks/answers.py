@@ -22,7 +22,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeVar, overload
 
-from kvcore.lab.checks.exercise_modules import import_exercise
+from kvcore.lab.exercise_modules import import_exercise
 from kvcore.structs import FrozenStruct
 
 T = TypeVar("T")
