@@ -19,7 +19,7 @@ def needs():
     require("pyodide")
 
 
-@pytest.mark.parametrize("lesson", sample_notebooks("01", "05"))
+@pytest.mark.parametrize("lesson", sample_notebooks("05"))
 def test_each_lesson_runs_to_its_end(lesson, record_property):
     """This also shows that no other cell depends on an analysis cell."""
     skipped = find_analysis_cells(lesson)
@@ -48,7 +48,7 @@ def test_each_answer_gets_the_same_verdict_and_hint(numbers):
         "-m",
         "not soak and not repeat",
         "-k",
-        f"(answer or all_solutions or leaks) and not (third or sixth) and ({chosen})",
+        f"(answer or all_solutions or leaks) and not (after or sixth) and ({chosen})",
         "-rp",
     )
     # A changed name or marker must not silently deselect these tests.

@@ -18,8 +18,9 @@ each_lesson = pytest.mark.parametrize(
 @pytest.mark.slow
 @each_lesson
 @pytest.mark.parametrize(
-    "approach", [pytest.param(0, marks=pytest.mark.repeat), 1], ids=["first", "second"]
+    "approach", [0, pytest.param(1, marks=pytest.mark.soak)], ids=["first", "second"]
 )
+@pytest.mark.sweep("03_", "build_1", "build_3")
 def test_solved_lesson_passes_in_strict_mode(lesson, approach, tmp_path):
     """Every check passes, and other outputs match the stored ones under any hash seed."""
     require_for(lesson)

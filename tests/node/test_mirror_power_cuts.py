@@ -64,6 +64,7 @@ class MirrorWorkload(StateMachine):
 
 
 @pytest.mark.parametrize("seed", seeds(0, slow=4, soak=40))
+@pytest.mark.sweep
 def test_messages_are_copied_exactly_once_across_power_cuts(seed, monkeypatch):
     logs = record_proposals(monkeypatch)
     machine = MirrorWorkload(seed, logs)
