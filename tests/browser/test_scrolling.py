@@ -15,13 +15,14 @@ while not os.path.exists({signal!r}):
 SHOW_PANEL = """from kvcore.lab.panels import render_preformatted, show_panel
 def show(text):
     show_panel("NOT YET", render_preformatted(text), text=text)"""
-APPEND_CELLS = """
+# The cells go first, because Markdown above them would move them whenever it is rendered.
+PREPEND_CELLS = """
     const filler = {cell_type: 'code', source: '#\\n'.repeat(10)};
-    const added = [{cell_type: 'code', source: given}, filler, filler, filler];
-    lesson.content.model.sharedModel.insertCells(cells.length, added);
+    const added = [filler, filler, {cell_type: 'code', source: given}, filler, filler, filler];
+    lesson.content.model.sharedModel.insertCells(0, added);
     lesson.content.deselectAll();
-    lesson.content.activeCellIndex = cells.length;
-    await lesson.content.scrollToItem(cells.length, 'end');
+    lesson.content.activeCellIndex = 2;
+    await lesson.content.scrollToItem(2, 'end');
     lesson.content.activeCell.node.focus();"""
 MEASURE = """async output => {
     await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)));
@@ -43,7 +44,7 @@ def test_output_is_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
 
     def run(show, lines, is_in_view):
         signal = tmp_path / f"{show}-{lines}"
-        lab.js(APPEND_CELLS, TALL_OUTPUT.format(signal=str(signal), show=show, lines=lines))
+        lab.js(PREPEND_CELLS, TALL_OUTPUT.format(signal=str(signal), show=show, lines=lines))
         lab.page.keyboard.press("Shift+Enter")
         expect(view.locator(".jp-Cell.jp-mod-active")).to_be_in_viewport(timeout=1000 * PAGE_S)
         output = view.locator(".jp-Cell", has_text=signal.name).locator(".jp-OutputArea")
