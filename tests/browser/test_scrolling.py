@@ -16,13 +16,15 @@ SHOW_PANEL = """from kvcore.lab.panels import render_preformatted, show_panel
 def show(text):
     show_panel("NOT YET", render_preformatted(text), text=text)"""
 # The cells go first, because Markdown above them would move them whenever it is rendered.
+# Those above must overflow the view, because a browser anchors only a page that is scrolled.
 PREPEND_CELLS = """
     const filler = {cell_type: 'code', source: '#\\n'.repeat(10)};
-    const added = [filler, filler, {cell_type: 'code', source: given}, filler, filler, filler];
+    const above = Array(5).fill(filler);
+    const added = [...above, {cell_type: 'code', source: given}, filler, filler, filler];
     lesson.content.model.sharedModel.insertCells(0, added);
     lesson.content.deselectAll();
-    lesson.content.activeCellIndex = 2;
-    await lesson.content.scrollToItem(2, 'end');
+    lesson.content.activeCellIndex = above.length;
+    await lesson.content.scrollToItem(above.length, 'end');
     lesson.content.activeCell.node.focus();"""
 MEASURE = """async output => {
     await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)));
