@@ -16,7 +16,7 @@ SHOW_PANEL = """from kvcore.lab.panels import render_preformatted, show_panel
 def show(text):
     show_panel("NOT YET", render_preformatted(text), text=text)"""
 # The cells go first, because Markdown above them would move them whenever it is rendered.
-# Those above must overflow the view, because a browser anchors only a page that is scrolled.
+# The fillers above must overflow the view: scroll anchoring applies only to a scrolled page.
 PREPEND_CELLS = """
     const filler = {cell_type: 'code', source: '#\\n'.repeat(10)};
     const above = Array(5).fill(filler);
