@@ -2,7 +2,6 @@
 
 import pytest
 
-from kvcore.lessons import GLOSSARY
 from tests.support.wait import PAGE_S, eventually
 
 pytestmark = [pytest.mark.browser, pytest.mark.xdist_group("browser")]
@@ -15,17 +14,27 @@ while not os.path.exists({signal!r}):
 SHOW_PANEL = """from kvcore.lab.panels import render_preformatted, show_panel
 def show(text):
     show_panel("NOT YET", render_preformatted(text), text=text)"""
-# The cells go first, because Markdown above them would move them whenever it is rendered.
 # The fillers above must overflow the view: scroll anchoring applies only to a scrolled page.
+# A cell has its real height only once it has been drawn, and JupyterLab scrolls by the heights
+# of the moment. So each cell is brought into view first, as it is for a reader.
 PREPEND_CELLS = """
+    const frame = () => new Promise(requestAnimationFrame);
     const filler = {cell_type: 'code', source: '#\\n'.repeat(10)};
     const above = Array(5).fill(filler);
     const added = [...above, {cell_type: 'code', source: given}, filler, filler, filler];
     lesson.content.model.sharedModel.insertCells(0, added);
     lesson.content.deselectAll();
     lesson.content.activeCellIndex = above.length;
-    await lesson.content.scrollToItem(above.length, 'end');
-    lesson.content.activeCell.node.focus();"""
+    for (const cell of lesson.content.widgets.slice(0, added.length)) {
+        await cell.ready;
+        do {
+            cell.node.scrollIntoView();
+            await frame();
+            await frame();
+        } while (!cell.editor.host.checkVisibility({contentVisibilityAuto: true}));
+    }
+    lesson.content.activeCell.node.scrollIntoView({block: 'end'});
+    lesson.content.activeCell.node.focus({preventScroll: true});"""
 MEASURE = """async output => {
     await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)));
     const view = output.closest(".jp-WindowedPanel-outer").getBoundingClientRect();
@@ -38,7 +47,7 @@ def test_output_is_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
     from playwright.sync_api import expect
 
     lab = laptop
-    lab.open(GLOSSARY)  # it has no code of its own
+    lab.open_new_notebook()
     assert lab.run(SHOW_PANEL) == ""
     view = lab.page.locator(".jp-WindowedPanel-outer:visible")
     expect(view).to_have_css("overflow-anchor", "none", timeout=1000 * PAGE_S)
