@@ -15,8 +15,8 @@ SHOW_PANEL = """from kvcore.lab.panels import render_preformatted, show_panel
 def show(text):
     show_panel("NOT YET", render_preformatted(text), text=text)"""
 # The fillers above must overflow the view: scroll anchoring applies only to a scrolled page.
-# A cell has its real height only once it has been drawn, and JupyterLab scrolls by the heights
-# of the moment. So each cell is brought into view first, as it is for a reader.
+# A cell has its real height only after it is first drawn, and JupyterLab uses the current heights
+# to decide whether to scroll. So each cell is scrolled into view first.
 PREPEND_CELLS = """
     const frame = () => new Promise(requestAnimationFrame);
     const filler = {cell_type: 'code', source: '#\\n'.repeat(10)};
@@ -57,8 +57,10 @@ def test_output_is_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
         signal = tmp_path / f"{show}-{lines}"
         lab.js(PREPEND_CELLS, TALL_OUTPUT.format(signal=str(signal), show=show, lines=lines))
         lab.page.keyboard.press("Shift+Enter")
-        expect(view.locator(".jp-Cell.jp-mod-active")).to_be_in_viewport(timeout=1000 * PAGE_S)
-        output = view.locator(".jp-Cell", has_text=signal.name).locator(".jp-OutputArea")
+        cell = view.locator(".jp-Cell", has_text=signal.name)
+        next_cell = cell.locator("xpath=following-sibling::*[1]")
+        expect(next_cell).to_be_in_viewport(timeout=1000 * PAGE_S)
+        output = cell.locator(".jp-OutputArea")
         signal.touch()
         output.get_by_text("last line").wait_for()
         eventually(lambda: is_in_view(*output.evaluate(MEASURE)), PAGE_S, signal.name)
