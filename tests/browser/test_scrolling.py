@@ -59,7 +59,7 @@ def test_output_is_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
         lab.page.keyboard.press("Shift+Enter")
         cell = view.locator(".jp-Cell", has_text=signal.name)
         next_cell = cell.locator("xpath=following-sibling::*[1]")
-        expect(next_cell).to_be_in_viewport(timeout=1000 * PAGE_S)
+        expect(next_cell).to_be_in_viewport(ratio=0.5, timeout=1000 * PAGE_S)
         output = cell.locator(".jp-OutputArea")
         signal.touch()
         output.get_by_text("last line").wait_for()
