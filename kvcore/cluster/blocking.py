@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from kvcore.cluster.remote import run_and_close
 from kvcore.cluster.scope import RUN_SCOPE, ClusterScope
+from kvcore.portable import keep_wakeup_fd
 from kvcore.sim.runtime import runner
 from kvcore.sim.runtime.loop import VirtualLoop
 
@@ -41,9 +42,15 @@ def run(main: Coroutine[Any, Any, T] | Callable[[], Coroutine[Any, Any, T]]) -> 
         with closing(VirtualLoop()) as loop:
             loop.stall_cpu_ns = math.inf
             return runner.run(loop, run_in_scope())
+    return run_on_new_loop(run_in_scope())
+
+
+def run_on_new_loop(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine on a real event loop of its own, even while a cell's loop is running."""
+    __tracebackhide__ = True
     real_loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)
-    with runner.outside_event_loop(), raise_interrupts(), real_loop:
-        return real_loop.run(run_in_scope())
+    with runner.outside_event_loop(), raise_interrupts(), keep_wakeup_fd(), real_loop:
+        return real_loop.run(coroutine)
 
 
 def raise_interrupts() -> AbstractContextManager[None]:

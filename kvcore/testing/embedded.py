@@ -19,6 +19,7 @@ from typing import Self
 from kvcore.limits import Nanos
 from kvcore.node.io import Effects, Event
 from kvcore.node.node import Node
+from kvcore.portable import keep_wakeup_fd
 from kvcore.server.config.flags import FlagValue
 from kvcore.server.config.node_config import build_node_config
 from kvcore.server.config.settings import Settings, read
@@ -158,7 +159,8 @@ class EmbeddedServer:
     # On a background thread.
 
     def __enter__(self) -> Self:
-        self._loop = asyncio.new_event_loop()
+        with keep_wakeup_fd():
+            self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="kvcore", daemon=True)
         self._thread.start()
         try:
@@ -188,7 +190,8 @@ class EmbeddedServer:
         assert self._thread is not None
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
-        self._loop.close()
+        with keep_wakeup_fd():
+            self._loop.close()
 
 
 class _Running:
