@@ -44,8 +44,9 @@ def test_free_memory_is_a_cgroups_limit_less_its_usage_without_cache(tmp_path, m
     assert measure_free_bytes(tmp_path) == 150
 
 
-def test_machine_limits_free_memory_without_cgroups(tmp_path):
-    assert MIB < measure_free_bytes(tmp_path) < sys.maxsize
+def test_machine_limits_free_memory_without_cgroups(tmp_path, monkeypatch):
+    monkeypatch.setattr(psutil, "virtual_memory", Mock(return_value=Mock(available=MIB)))
+    assert measure_free_bytes(tmp_path) == MIB
 
 
 def test_failed_measurement_is_no_limit(tmp_path, monkeypatch):
