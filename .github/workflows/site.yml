@@ -35,6 +35,7 @@ jobs:
       - uses: actions/upload-pages-artifact@v5
         with:
           path: build/site
+          include-hidden-files: true # the lessons' manifest, .copied.json
   publish: # the only job that may write, and it runs none of the project's code
     needs: build
     runs-on: ubuntu-latest

@@ -66,6 +66,14 @@ def test_installer_docs_and_workflow_name_the_supported_pythons():
     assert workflow["jobs"]["test"]["strategy"]["matrix"]["python"] == PYTHONS
 
 
+def test_published_site_keeps_its_hidden_files():
+    steps = yaml.safe_load((ROOT / ".github/workflows/site.yml").read_text())["jobs"]["build"][
+        "steps"
+    ]
+    (upload,) = (it for it in steps if "upload-pages-artifact" in it.get("uses", ""))
+    assert upload["with"]["include-hidden-files"] is True
+
+
 @pytest.mark.slow
 def test_environment_yml_resolves_on_conda_forge(tmp_path):
     require("conda")
