@@ -67,6 +67,17 @@ def test_the_command_line_works_without_the_course(installed, tmp_path):
     assert "seed 1: " in run(programs / "kvcore", "sim", "--seed", "1", cwd=tmp_path)
 
 
+def test_editable_install_with_an_accent_in_its_path_works_in_any_locale(installed, tmp_path):
+    with tarfile.open(installed[1]) as sdist:
+        top = sdist.getnames()[0].partition("/")[0]
+    run("tar", "xf", installed[1], cwd=tmp_path)
+    checkout = (tmp_path / top).rename(tmp_path / "José 李")
+    environment = VirtualEnvironment(tmp_path / "env", "--no-deps", f"--editable={checkout}")
+    code = "import kvcore, kvcourse; print(kvcore.__file__, kvcourse.__file__)"
+    assert environment.run(f"LC_ALL=C python -c '{code}'", cwd=tmp_path).count(str(checkout)) == 2
+    assert all(it.read_bytes().isascii() for it in (tmp_path / "env").rglob("*kvcore.pth"))
+
+
 def test_the_sdist_has_only_the_package_and_the_course(installed):
     with tarfile.open(installed[1]) as archive:
         names = {Path(each).parts[1] for each in archive.getnames()}
