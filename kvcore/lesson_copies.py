@@ -8,12 +8,14 @@ import hashlib
 import json
 import re
 from contextlib import suppress
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import msgspec
 
-from kvcore.atomic_files import move_to_backup, write_atomically
+from kvcore.atomic_files import write_atomically
 from kvcore.lessons import COURSE, list_learner_files, locate, notebooks, number
+from kvcore.released_hashes import is_released
+from kvcore.work_backups import back_up, keep_outdated
 
 MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when it was copied
 HANDOUT_MARKER = ".handout"
@@ -24,14 +26,19 @@ NOTEBOOK_ERRORS = (ValueError, KeyError, TypeError, AttributeError, RecursionErr
 _TRANSFER = re.compile(r"from kvcore\.lab import [\w, ]+|(un)?pack_work\(.*\)")
 
 
+class InvalidOriginalError(ValueError):
+    """A notebook of the course cannot be parsed."""
+
+
 def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
     """Create or update a learner's copies of the lessons and of the files they refer to.
 
     An edited file is never overwritten. Its update is saved beside it, as `01_….new.ipynb`.
+    A copy that seems unedited is replaced, after a backup unless its text is from a release.
     A handout is left as it is, because its lessons may be an instructor's own.
 
     Returns:
-        One message for each file that has an update or is empty.
+        Messages that name the updates, the backups, and the files that could not be updated.
 
     Raises:
         OSError: The folder is not writable.
@@ -40,10 +47,16 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
         return []
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # classmates may share this machine
     copied_hashes = read_manifest(folder)
-    messages = []
+    messages: list[str] = []
+    backups: list[Path] = []
     for source in list_learner_files(course):
         name = source.relative_to(course).as_posix()
         target = folder / name
+        try:
+            content = read_original(source)
+        except InvalidOriginalError as error:
+            messages.append(str(error))
+            continue
         if target.exists() and not target.stat().st_size and source in notebooks(course):
             # Leave it: Jupyter restores an unreadable notebook from the copy that it made to save.
             messages.append(
@@ -51,12 +64,27 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
                 f"recovers what it can. To reset it: kvcore lab DIR --fresh {number(source)}"
             )
             continue
-        if message := _update_copy(source, target, copied_hashes.get(name)):
+        if message := _update_copy(content, folder, target, copied_hashes.get(name), backups):
             messages.append(message)
-        copied_hashes[name] = hash_content(source.read_bytes())
+        copied_hashes[name] = hash_content(content)
     if copied_hashes != read_manifest(folder):
         write_atomically(folder / MANIFEST, json.dumps(copied_hashes, indent=1).encode())
-    return messages
+    return messages + _report_backups(backups)
+
+
+def read_original(source: Path) -> bytes:
+    """Return the content of one of the course's files.
+
+    Raises:
+        InvalidOriginalError: The file is named like a notebook, but isn't one.
+    """
+    content = source.read_bytes()
+    if source.suffix == ".ipynb" and _list_sources(content) is None:
+        raise InvalidOriginalError(
+            f"{source} is not a valid notebook, so it was not copied. "
+            "If `git status` shows a conflict in it, resolve that first."
+        )
+    return content
 
 
 def is_handout(folder: Path) -> bool:
@@ -65,13 +93,22 @@ def is_handout(folder: Path) -> bool:
     return has_handout_files or (folder / HANDOUT_MARKER).exists()
 
 
-def reset_lesson(lesson: Path, folder: Path) -> Path | None:
-    """Write a clean copy of a lesson, and return the backup of the learner's, if there was one."""
-    target = folder / locate(lesson)
-    backup = move_to_backup(target) if target.exists() else None
-    _remove_update(target.with_suffix(".new.ipynb"), hash_content(lesson.read_bytes()))
-    _copy_without_outputs(lesson, target)
-    return backup
+def reset_lesson(lesson: Path, folder: Path) -> list[str]:
+    """Write a clean copy of a lesson, delete its `.new` file, and return messages about backups.
+
+    Raises:
+        InvalidOriginalError: The original is damaged. Nothing has changed.
+    """
+    content, target = remove_outputs(read_original(lesson)), folder / locate(lesson)
+    messages = []
+    if target.exists() and (previous := target.read_bytes()) != content:
+        backup = back_up(target, previous, target.stat().st_mode & 0o777)
+        messages.append(f"Your previous copy is {backup.name}.")
+    _write_copy(content, target)
+    update = target.with_suffix(".new.ipynb")
+    messages += _report_backups(_back_up_unreleased(folder, update, content, None))
+    update.unlink(missing_ok=True)
+    return messages
 
 
 def read_manifest(folder: Path) -> dict[str, str]:
@@ -90,36 +127,57 @@ def parse_manifest(content: bytes) -> dict[str, str]:
         return {}
 
 
-def _update_copy(source: Path, target: Path, copied_hash: str | None) -> str | None:
+def _update_copy(
+    content: bytes, folder: Path, target: Path, copied_hash: str | None, backups: list[Path]
+) -> str | None:
     if not target.exists():
-        _copy_without_outputs(source, target)
+        _write_copy(content, target)
         return None
     target_hashes = hash_variants(target.read_bytes())
-    if hash_content(source.read_bytes()) in (copied_hash, *target_hashes):
+    if hash_content(content) in (copied_hash, *target_hashes):
         return None
-    if copied_hash in target_hashes:
-        _copy_without_outputs(source, target)
-        return f"{target}: updated (you had not edited it)"
-    update = target.with_suffix(f".new{target.suffix}")
-    _remove_update(update, copied_hash)
-    _copy_without_outputs(source, update)
-    return f"{target}: kept your edits; the updated version is {update.name}"
+    is_edited = copied_hash not in target_hashes
+    update = target.with_suffix(f".new{target.suffix}") if is_edited else target
+    backups += _back_up_unreleased(folder, update, content, copied_hash)
+    _write_copy(content, update)
+    if is_edited:
+        return f"{target}: kept your edits; the updated version is {update.name}"
+    return f"{target}: updated" + (" (you had not edited it)" if is_released(target_hashes) else "")
 
 
-def _remove_update(update: Path, unedited_hash: str | None) -> None:
-    """Delete a `.new` file, or back it up if the learner has worked in it."""
-    if update.exists() and unedited_hash not in hash_variants(update.read_bytes()):
-        move_to_backup(update)
-    update.unlink(missing_ok=True)
+def _back_up_unreleased(
+    folder: Path, file: Path, replacement: bytes, copied_hash: str | None
+) -> list[Path]:
+    """Back up a file unless its text is in a release or in its replacement. Return the backups."""
+    if not file.exists():
+        return []
+    content, mode = file.read_bytes(), file.stat().st_mode & 0o777
+    hashes = hash_variants(content)
+    if is_released(hashes) or hash_content(replacement) in hashes:
+        return []
+    if copied_hash not in hashes:
+        return [back_up(file, content, mode)]
+    # This is an answer that was typed into the original, or just a fork's earlier lesson.
+    # A fork's backups would fill the file browser, and the grader would take them for work.
+    return [keep_outdated(folder, PurePosixPath(file.relative_to(folder)), content, mode)]
+
+
+def _report_backups(backups: list[Path]) -> list[str]:
+    names = ", ".join(map(str, backups))
+    return [f"The replaced versions may have answers, so they are kept: {names}"] if names else []
+
+
+def _list_sources(content: bytes) -> list[list[str]] | None:
+    """Return the type and source of each cell, or None if this is not a notebook."""
+    with suppress(*NOTEBOOK_ERRORS):
+        return [[it["cell_type"], "".join(it["source"])] for it in json.loads(content)["cells"]]
+    return None
 
 
 def hash_content(content: bytes) -> str:
     """Hash only the cell sources of a notebook, so that running it does not count as an edit."""
-    with suppress(*NOTEBOOK_ERRORS):
-        cells = json.loads(content)["cells"]
-        sources = [[cell["cell_type"], "".join(cell["source"])] for cell in cells]
-        content = json.dumps(sources).encode()
-    return hashlib.sha256(content).hexdigest()
+    sources = _list_sources(content)
+    return hashlib.sha256(content if sources is None else json.dumps(sources).encode()).hexdigest()
 
 
 def hash_variants(content: bytes) -> set[str]:
@@ -152,6 +210,6 @@ def remove_outputs(content: bytes) -> bytes:
     return content
 
 
-def _copy_without_outputs(source: Path, target: Path) -> None:
+def _write_copy(content: bytes, target: Path) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
-    write_atomically(target, remove_outputs(source.read_bytes()))
+    write_atomically(target, remove_outputs(content))

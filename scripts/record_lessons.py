@@ -1,8 +1,8 @@
 """Record the hashes of the course's files at a release, so that later releases recognize them."""
 
-from kvcore.lab.work_archive.released_hashes import HASH_CHARACTERS, RELEASED_HASHES
 from kvcore.lesson_copies import hash_content
 from kvcore.lessons import COURSE, list_learner_files
+from kvcore.released_hashes import HASH_CHARACTERS, RELEASED_HASHES
 
 if __name__ == "__main__":
     hashes = {hash_content(path.read_bytes()) for path in list_learner_files(COURSE)}

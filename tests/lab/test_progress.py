@@ -56,7 +56,7 @@ def test_attempts_hints_and_the_first_pass_are_kept(file):
     kept = json.loads(file.read_text())
     assert kept["version"] == 1
     assert kept["exercises"]["02a"] == {
-        "attempts": 3,
+        "attempts": 2,  # passing again is not an attempt
         "hint": 2,
         "passed": first,
         "check_version": 1,
@@ -139,7 +139,6 @@ def test_new_progress_is_fsynced_before_it_replaces_the_old(file, monkeypatch):
 def test_unwritable_directory_falls_back_to_memory(tmp_path, monkeypatch):
     (tmp_path / "file").write_text("")
     monkeypatch.setenv("KVCOURSE_PROGRESS", str(tmp_path / "file" / "under" / "it"))
-    monkeypatch.setattr(progress_file, "_memory", {})
     progress_file.add_attempt("01a", passed=True)
     assert progress_file.exercise("01a").attempts == 1
 
@@ -154,6 +153,33 @@ def test_progress_is_saved_after_full_disk_recovers(file, monkeypatch):
     progress_file.add_attempt("01a", passed=False)
     assert json.loads(file.read_text())["exercises"]["01a"]["attempts"] == 3
     assert [each.name for each in file.parent.iterdir()] == [".progress.json"]
+
+
+@pytest.mark.parametrize(
+    ("method", "problem"), [("read_bytes", "read"), ("write_bytes", "written")]
+)
+def test_changes_during_a_failure_are_added_to_the_file(file, monkeypatch, capsys, method, problem):
+    progress_file.add_attempt("03a", passed=False)
+    progress_file.save_score("b5", progress_file.Score(best=40))
+    before = file.read_bytes()
+    with monkeypatch.context() as failing:
+        failing.setattr(Path, method, raise_disk_full)
+        progress_file.add_attempt("03a", passed=True)
+        progress_file.save_score("b5", progress_file.Score(survived=2, best=2))
+        progress(3)
+    assert f"passed.\n.progress.json cannot be {problem}," in capsys.readouterr().out
+    assert {it: it.read_bytes() for it in file.parent.iterdir()} == {file: before}
+
+    other_kernel = json.loads(before) | {"predictions": {"02.next": "4"}}
+    other_kernel["exercises"]["02a"] = {"attempts": 1, "passed": "2027"}
+    file.write_text(json.dumps(other_kernel))
+    progress(3)
+    assert "cannot" not in capsys.readouterr().out
+    stored = json.loads(file.read_bytes())
+    passes = {key: it["attempts"] for key, it in stored["exercises"].items() if it["passed"]}
+    assert passes == {"02a": 1, "03a": 2}
+    assert stored["predictions"] == {"02.next": "4"}
+    assert (stored["scores"]["b5"]["survived"], stored["scores"]["b5"]["best"]) == (2, 40)
 
 
 def raise_disk_full(*_given, **_named):
@@ -189,7 +215,7 @@ def test_progress_lists_what_was_tried(file, capsys, sample_course):
     check("90b", lambda number: 0, lambda number: 0)
     hint("90b")
     capsys.readouterr()
-    progress("90")
+    progress(90)
     assert capsys.readouterr().out.splitlines()[1:] == [
         "Exercise  Status    Attempts  Hints",
         "90a       ✓ passed  1         0",
@@ -249,7 +275,7 @@ def test_merge_takes_the_place_from_the_newer_work(file):
     assert progress_file.latest_attempt() == "05a"
 
 
-@pytest.mark.parametrize("lesson", ["99", "0", 2])
+@pytest.mark.parametrize("lesson", ["99", "b", 99])
 def test_progress_rejects_an_unknown_lesson(file, lesson):
     with pytest.raises(LookupError, match="no lesson"):
         progress(lesson)

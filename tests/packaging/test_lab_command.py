@@ -90,6 +90,14 @@ def test_fresh_resets_a_lesson_without_opening_jupyterlab(launch, monkeypatch, c
     assert launch.command is None
 
 
+def test_fresh_changes_nothing_if_the_original_has_a_conflict(launch, monkeypatch, capsys):
+    (original := Path(FIRST_LESSON)).write_text("<<<<<<< ours", encoding="utf-8")
+    monkeypatch.setattr("kvcore.cli.lab.find_lesson", lambda _: original)
+    assert app(["lab", "mine", "--fresh", "00"]) == 1
+    assert f"{FIRST_LESSON} is not a valid notebook" in capsys.readouterr().err
+    assert not Path("mine").exists()
+
+
 @pytest.mark.parametrize("user_id", [0, 1000])
 def test_only_root_gets_allow_root(launch, monkeypatch, capsys, user_id):
     monkeypatch.setattr(os, "geteuid", lambda: user_id)

@@ -10,17 +10,38 @@ from pathlib import Path
 import nbformat
 import pytest
 
-from kvcore.lesson_copies import copy_lessons, reset_lesson
+from kvcore import released_hashes
+from kvcore.lesson_copies import copy_lessons, hash_content, read_manifest, reset_lesson
 from kvcore.lessons import COURSE, find_lesson
 
 
+def notebook(source: str, **metadata: str) -> str:
+    cell = {"cell_type": "markdown", "source": source, "metadata": {}}
+    return json.dumps({"cells": [cell], "metadata": metadata, "nbformat": 4, "nbformat_minor": 5})
+
+
+def publish(original, text):
+    original.write_text(notebook(text) if original.suffix == ".ipynb" else text)
+
+
+def read(file):
+    text = file.read_text()
+    return json.loads(text)["cells"][0]["source"] if text.startswith('{\n "cells"') else text
+
+
+def read_backups(work):
+    return {path.relative_to(work).as_posix(): read(path) for path in work.rglob("*.old-*")}
+
+
 @pytest.fixture
-def folders(tmp_path):
+def folders(tmp_path, monkeypatch):
+    released = {hash_content(notebook(it).encode())[:16] for it in ("one", "second edition")}
+    monkeypatch.setattr(released_hashes, "_read_prefixes", lambda: released)
     course, work = tmp_path / "course", tmp_path / "work"
     course.mkdir()
-    (course / "00_start_here.ipynb").write_text("zero")
-    (course / "01_put_get.ipynb").write_text("one")
-    (course / "notes.txt").write_text("not a lesson")
+    publish(course / "00_start_here.ipynb", "zero")
+    publish(course / "01_put_get.ipynb", "one")
+    publish(course / "notes.txt", "not a lesson")
     return course, work
 
 
@@ -60,13 +81,13 @@ def test_linked_files_are_copied(tmp_path):
 def test_edited_page_or_example_is_preserved(folders, name):
     course, work = folders
     (course / "examples").mkdir()
-    (course / name).write_text("first edition")
+    publish(course / name, "first edition")
     copy_lessons(work, course)
     (work / name).write_text("my notes")
-    (course / name).write_text("second edition")
+    publish(course / name, "second edition")
     copy_lessons(work, course)
-    assert (work / name).read_text() == "my notes"
-    assert (work / name.replace(".", ".new.")).read_text() == "second edition"
+    assert read(work / name) == "my notes"
+    assert read(work / name.replace(".", ".new.")) == "second edition"
 
 
 def test_a_second_copy_leaves_an_edited_lesson_alone(folders):
@@ -74,18 +95,18 @@ def test_a_second_copy_leaves_an_edited_lesson_alone(folders):
     copy_lessons(work, course)
     (work / "01_put_get.ipynb").write_text("my answer")
     assert copy_lessons(work, course) == []
-    assert (work / "01_put_get.ipynb").read_text() == "my answer"
+    assert read(work / "01_put_get.ipynb") == "my answer"
 
 
 def test_update_is_saved_next_to_edited_copy_and_reported_once(folders):
     course, work = folders
     copy_lessons(work, course)
     (work / "01_put_get.ipynb").write_text("my answer")
-    (course / "01_put_get.ipynb").write_text("one, second edition")
+    publish(course / "01_put_get.ipynb", "one, second edition")
     (notice,) = copy_lessons(work, course)
     assert "01_put_get.new.ipynb" in notice
-    assert (work / "01_put_get.ipynb").read_text() == "my answer"
-    assert (work / "01_put_get.new.ipynb").read_text() == "one, second edition"
+    assert read(work / "01_put_get.ipynb") == "my answer"
+    assert read(work / "01_put_get.new.ipynb") == "one, second edition"
     assert copy_lessons(work, course) == []
 
 
@@ -95,32 +116,84 @@ def test_work_in_an_update_is_backed_up(folders, action, is_edited):
     course, work = folders
     copy_lessons(work, course)
     (work / "01_put_get.ipynb").write_text("my answer")
-    (course / "01_put_get.ipynb").write_text("second edition")
+    publish(course / "01_put_get.ipynb", "second edition")
     copy_lessons(work, course)
     if is_edited:
         (work / "01_put_get.new.ipynb").write_text("my new answer")
     if action == "update":
-        (course / "01_put_get.ipynb").write_text("third edition")
-        copy_lessons(work, course)
+        publish(course / "01_put_get.ipynb", "third edition")
+        messages = copy_lessons(work, course)
     else:
-        reset_lesson(find_lesson("01", course), work)
-    backups = [path.read_text() for path in work.glob("*.new.old-*.ipynb")]
-    assert backups == (["my new answer"] if is_edited else [])
+        messages = reset_lesson(find_lesson("01", course), work)
+    backup = "01_put_get.new.old-1.ipynb"
+    assert read_backups(work).get(backup) == ("my new answer" if is_edited else None)
+    assert (backup in messages[-1]) == is_edited
+
+
+@pytest.mark.parametrize("name", ["01_put_get", "01_put_get.new"])
+@pytest.mark.parametrize("action", ["update", "reset"])
+def test_answer_from_the_original_outlives_a_reset_of_the_checkout(folders, action, name):
+    course, work = folders
+    copy_lessons(work, course)
+    if name.endswith(".new"):
+        (work / "01_put_get.ipynb").write_text("another answer")
+    publish(course / "01_put_get.ipynb", "my answer")
+    copy_lessons(work, course)
+    publish(course / "01_put_get.ipynb", "one")
+    lesson = find_lesson("01", course)
+    report = " ".join(
+        copy_lessons(work, course) if action == "update" else reset_lesson(lesson, work)
+    )
+    (backup,) = (
+        Path(path).name for path, text in read_backups(work).items() if text == "my answer"
+    )
+    assert backup == f"{name}.old-1.ipynb"
+    assert backup in report
+    assert "not edited" not in report
+
+
+def test_forks_backups_are_hidden_kept_once_and_reported_in_one_line(folders):
+    course, work = folders
+    for edition in "ababa":
+        for original in course.glob("*.ipynb"):
+            publish(original, edition)
+        messages = copy_lessons(work, course)
+    assert read_backups(work) == {
+        f".outdated/{name}.old-{n}.ipynb": edition
+        for name in ("00_start_here", "01_put_get")
+        for n, edition in enumerate("ab", 1)
+    }
+    assert [message.count(".old-2") for message in messages] == [0, 0, 2]
+
+
+@pytest.mark.parametrize("damage", ["", "[]", '{"cells": [1]}', f"<<<<<<< ours\n{notebook('a')}"])
+@pytest.mark.parametrize("copy", [None, notebook("one"), "my answer"])
+def test_invalid_original_replaces_nothing(folders, damage, copy):
+    course, work = folders
+    copy_lessons(work, course)
+    manifest, target = read_manifest(work), work / "01_put_get.ipynb"
+    target.unlink() if copy is None else target.write_text(copy)
+    (course / target.name).write_text(damage)
+    (notice,) = copy_lessons(work, course)
+    assert notice.startswith(f"{course / target.name} is not a valid notebook")
+    assert [it.read_text() for it in work.glob("01*")] == ([copy] if copy else [])
+    assert read_manifest(work) == manifest
 
 
 def test_an_updated_lesson_replaces_an_untouched_copy(folders):
     course, work = folders
     copy_lessons(work, course)
-    (course / "01_put_get.ipynb").write_text("one, second edition")
+    publish(course / "01_put_get.ipynb", "one, second edition")
     (notice,) = copy_lessons(work, course)
-    assert "updated" in notice
-    assert (work / "01_put_get.ipynb").read_text() == "one, second edition"
+    assert notice.endswith("updated (you had not edited it)")
+    assert read(work / "01_put_get.ipynb") == "one, second edition"
+    assert not read_backups(work)
 
 
 def test_full_disk_preserves_old_copy_until_next_update(folders, monkeypatch):
     course, work = folders
     copy_lessons(work, course)
-    (course / "01_put_get.ipynb").write_text("one, second edition")
+    publish(course / "01_put_get.ipynb", "one, second edition")
 
     def is_full(path, _text, **_options):
         path.touch()
@@ -130,7 +203,7 @@ def test_full_disk_preserves_old_copy_until_next_update(folders, monkeypatch):
         disk.setattr(Path, "write_bytes", is_full)
         with pytest.raises(OSError, match="No space"):
             copy_lessons(work, course)
-    assert (work / "01_put_get.ipynb").read_text() == "one"
+    assert read(work / "01_put_get.ipynb") == "one"
     (notice,) = copy_lessons(work, course)
     assert "updated" in notice
     assert not list(work.glob(".part.*"))
@@ -142,7 +215,7 @@ def test_lesson_that_a_failed_save_emptied_is_left_for_jupyter_to_recover(folder
     (work / "01_put_get.ipynb").write_text("")
     (notice,) = copy_lessons(work, course)
     assert notice.endswith("--fresh 01")
-    assert (work / "01_put_get.ipynb").read_text() == ""
+    assert read(work / "01_put_get.ipynb") == ""
 
 
 @pytest.mark.parametrize(
@@ -159,7 +232,7 @@ def test_damaged_file_never_costs_an_edit(folders, damage):
         (work / "01_put_get.ipynb").write_text(edit)
         (notice,) = copy_lessons(work, course)
         assert "kept your edits" in notice
-        assert (work / "01_put_get.ipynb").read_text() == edit
+        assert read(work / "01_put_get.ipynb") == edit
 
 
 def test_deleted_lesson_is_restored(folders):
@@ -167,19 +240,14 @@ def test_deleted_lesson_is_restored(folders):
     copy_lessons(work, course)
     (work / "01_put_get.ipynb").unlink()
     copy_lessons(work, course)
-    assert (work / "01_put_get.ipynb").read_text() == "one"
-
-
-def notebook(source: str, **metadata: str) -> str:
-    cell = {"cell_type": "markdown", "source": source, "metadata": {}}
-    return json.dumps({"cells": [cell], "metadata": metadata, "nbformat": 4, "nbformat_minor": 5})
+    assert read(work / "01_put_get.ipynb") == "one"
 
 
 def test_a_lesson_that_was_only_opened_counts_as_unchanged(folders):
     course, work = folders
-    (course / "01_put_get.ipynb").write_text(notebook("old"))
+    (course / "01_put_get.ipynb").write_text(notebook("one"))
     copy_lessons(work, course)
-    opened = json.loads(notebook("old", kernel="Python 3.11.7"))
+    opened = json.loads(notebook("one", kernel="Python 3.11.7"))
     opened["cells"].append({"cell_type": "code", "source": []})  # Shift+Enter in the last cell
     (work / "01_put_get.ipynb").write_text(json.dumps(opened))
     (course / "01_put_get.ipynb").write_text(notebook("new"))
@@ -191,10 +259,10 @@ def test_a_lesson_that_was_only_opened_counts_as_unchanged(folders):
 def test_reset_backs_up_each_previous_copy(folders):
     course, work = folders
     copy_lessons(work, course)
-    for answer in ("first try", "second try"):
+    for answer in ("first try", "second try", "first try"):
         (work / "01_put_get.ipynb").write_text(answer)
         reset_lesson(find_lesson("01", course), work)
-        assert (work / "01_put_get.ipynb").read_text() == "one"
+        assert read(work / "01_put_get.ipynb") == "one"
     kept = sorted(p.read_text() for p in work.glob("01_put_get.old-*.ipynb"))
     assert kept == ["first try", "second try"]
 
@@ -217,5 +285,4 @@ def test_outputs_are_stripped_and_do_not_count_as_edits(folders):
     shutil.copyfile(course / "00_start_here.ipynb", work / "00_start_here.ipynb")  # as if run
     cell.source = "2 + 2"
     nbformat.write(nbformat.v4.new_notebook(cells=[cell]), course / "00_start_here.ipynb")
-    (notice,) = copy_lessons(work, course)
-    assert "updated" in notice
+    assert copy_lessons(work, course)[0].endswith("updated")

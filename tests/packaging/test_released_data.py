@@ -142,7 +142,6 @@ def work(expected, tmp_path, monkeypatch):
     """Return the learner's course folder, which is still empty."""
     (folder := tmp_path / "work").mkdir()
     monkeypatch.setattr(progress_file, "NOTEBOOK_FOLDER", folder)
-    monkeypatch.setattr(progress_file, "_memory", {})
     monkeypatch.delenv("KVCOURSE_PROGRESS")
     return folder
 

@@ -15,7 +15,6 @@ from kvcore.lessons import EXAMPLES, EXTRAS
 
 ARCHIVE = "work.zip"
 PROGRESS = "progress.json"
-OUTDATED = ".outdated"  # a folder for replaced archives, and for edits that lost without a conflict
 CODE_SUFFIXES = (".ipynb", ".py")
 COURSE_SUBFOLDERS = (EXTRAS, EXAMPLES)
 LESSON_NAME = re.compile(r"(\d\d|build_\d+|extra_\d+)_.*\.ipynb")
@@ -35,9 +34,9 @@ _MAX_NAMES = 40  # in a message; enough for all lessons
 _MAX_NAMES_PER_FOLDER = 3
 
 
-def find_course_folder() -> Path:
+def find_course_folder(start: Path | None = None) -> Path:
     """Return the folder with the lessons, also for a notebook in one of its subfolders."""
-    here = progress_file.NOTEBOOK_FOLDER
+    here = start or progress_file.NOTEBOOK_FOLDER
     return next((path for path in (here, *here.parents) if (path / MANIFEST).is_file()), here)
 
 

@@ -15,13 +15,11 @@ from kvcore import limits
 from kvcore.atomic_files import write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
-from kvcore.lab.work_archive.backups import keep_outdated
 from kvcore.lab.work_archive.layout import (
     ARCHIVE,
     CODE_SUFFIXES,
     COURSE_SUBFOLDERS,
     LESSON_NAME,
-    OUTDATED,
     PROGRESS,
     SYSTEM_FILE,
     find_course_folder,
@@ -40,6 +38,7 @@ from kvcore.lesson_copies import (
     remove_outputs,
 )
 from kvcore.lessons import START_PAGE
+from kvcore.work_backups import OUTDATED, keep_outdated
 
 _HEADER_BYTES = 200  # more than a ZIP archive needs per file, besides two copies of its name
 # Zipping an extracted archive again adds a folder each time.
@@ -58,7 +57,7 @@ _OVER_LIMIT = (
 )
 
 
-def pack_work(archive: str = ARCHIVE) -> None:
+def pack_work(archive: str = ARCHIVE, *, folder: str | Path | None = None) -> None:
     """Save the lessons, your own files and folders, and your progress to a ZIP archive.
 
     The archive is written beside the lessons. It holds at most 100 MB and 2,000 files, and the
@@ -67,20 +66,35 @@ def pack_work(archive: str = ARCHIVE) -> None:
     with the same name is overwritten only if it was the last one packed here; any other is kept in
     `.outdated`.
 
+    Args:
+        folder: Where the lessons are, if the kernel didn't start there, as in Colab.
+
     Raises:
+        FileNotFoundError: The folder has no lessons.
         FileExistsError: A file with that name exists, and is not an archive of your work.
         OSError: The archive cannot be written. An earlier one is left intact.
 
     Example:
         >>> pack_work()  # writes work.zip
     """
-    folder = find_course_folder()
+    is_named = folder is not None
+    folder = find_course_folder(None if folder is None else Path(folder).expanduser().resolve())
     target = folder / archive
     is_damaged = target.suffix.lower() == ".zip" and not zipfile.is_zipfile(target)
     if target.exists() and not (is_damaged or _is_work_archive(target)):
         raise FileExistsError(f"{archive} already exists, so rename it or pass another name.")
 
-    selection, progress = _Selection(folder, target), progress_file.load_progress()
+    progress = progress_file.load_progress(folder)
+    if progress_file.path(folder) != progress_file.path():  # checks save to the kernel's file
+        progress_file.merge_into(progress, progress_file.load_progress())
+    selection = _Selection(folder, target, progress)
+    # A learner may rename a lesson, but in any other folder, a notebook can be unrelated.
+    is_course = is_named or selection.is_course_folder
+    if not any(is_course or LESSON_NAME.search(it.name) for it in selection.list_notebooks()):
+        raise FileNotFoundError(
+            f"Nothing was packed, because {folder} has no lessons that can be read. If they are "
+            'elsewhere, name their folder: pack_work(folder="path/to/lessons")'
+        )
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as packed:
         for path, data in selection.contents.items():
@@ -91,7 +105,7 @@ def pack_work(archive: str = ARCHIVE) -> None:
     except OSError as error:
         raise OSError(f"{archive} cannot be written: {error.strerror or error}.") from None
     versions = list_versions(selection.contents.items(), progress)
-    progress_file.record_packing(fingerprint(ARCHIVE, content.getvalue()), versions)
+    progress_file.record_packing(fingerprint(ARCHIVE, content.getvalue()), versions, folder)
     _report(archive, selection, folder)
 
 
@@ -117,7 +131,7 @@ class _Selection:
         left_out: The paths that are not packed, by reason.
     """
 
-    def __init__(self, folder: Path, archive: Path) -> None:
+    def __init__(self, folder: Path, archive: Path, progress: dict[str, object]) -> None:
         self.contents: dict[PurePosixPath, bytes] = {}
         self.left_out: dict[str, list[PurePosixPath]] = defaultdict(list)
         self._folder, self._archive = folder, archive
@@ -129,7 +143,7 @@ class _Selection:
         signs = [folder / name for name in (MANIFEST, HANDOUT_MARKER, START_PAGE)]
         self._usual_mode = next((it.stat().st_mode for it in signs if it.exists()), None)
 
-        self._add(PurePosixPath(PROGRESS), json.dumps(progress_file.load_progress()).encode())
+        self._add(PurePosixPath(PROGRESS), json.dumps(progress).encode())
         sizes = dict(self._walk(PurePosixPath()))
         for path in _sort_by_priority(sizes):
             if not _is_beside_lessons(path):
@@ -142,6 +156,14 @@ class _Selection:
             for file in folder.parent.iterdir():
                 if file != folder and not is_hidden(file.name):
                     self.left_out[f"outside {folder.name}/"].append(PurePosixPath(file.name))
+
+    @property
+    def is_course_folder(self) -> bool:
+        return self._usual_mode is not None
+
+    def list_notebooks(self) -> list[PurePosixPath]:
+        """Return the packed notebooks that are in the course's own folders."""
+        return [it for it in self.contents if it.suffix == ".ipynb" and _is_beside_lessons(it)]
 
     def _walk(self, path: PurePosixPath) -> Iterator[tuple[PurePosixPath, int]]:
         """Yield the path and size of each file that may be packed."""
@@ -287,9 +309,11 @@ def _count_source(path: PurePosixPath, content: bytes) -> int:
 def _report(archive: str, selection: _Selection, folder: Path) -> None:
     known = {PROGRESS, *read_manifest(folder)}
     paths = [path for path in selection.contents if not path.name.startswith(".")]
-    notebooks = {path for path in paths if path.suffix == ".ipynb" and _is_beside_lessons(path)}
+    notebooks = set(selection.list_notebooks())
     own = [path for path in paths if path not in notebooks and str(path) not in known]
-    print_message(f"{archive} has {len(notebooks)} notebooks and your progress.")
+    failure = progress_file.synchronize(folder)
+    progress = f". {failure}" if failure else " and your progress."
+    print_message(f"{archive} has {len(notebooks)} notebooks{progress}")
     if own:
         print_message(f"It also has {summarize_paths(own)}.")
     for reason, left_out in sorted(selection.left_out.items()):
@@ -298,6 +322,7 @@ def _report(archive: str, selection: _Selection, folder: Path) -> None:
     argument = "" if archive == ARCHIVE else repr(Path(archive).name)
     print_message(
         "Unsaved edits are not included. If you have any, choose File > Save All and pack again.\n"
-        f"To continue elsewhere, download {archive} from the file browser, upload it beside the "
-        f"lessons there, and run:\nfrom kvcore.lab import unpack_work; unpack_work({argument})"
+        f"To continue elsewhere, download {archive} from the file browser.\n"
+        "Upload it beside the lessons there, and run this on the start page:\n"
+        f"from kvcore.lab import unpack_work; unpack_work({argument})"
     )

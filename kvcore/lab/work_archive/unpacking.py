@@ -2,6 +2,7 @@
 
 import json
 import sys
+import textwrap
 from collections import defaultdict
 from contextlib import suppress
 from itertools import count
@@ -10,16 +11,13 @@ from pathlib import Path, PurePosixPath
 from kvcore.atomic_files import write_atomically
 from kvcore.lab import progress_file
 from kvcore.lab.checks.feedback import print_message
-from kvcore.lab.work_archive.backups import BACKUP_MARK, back_up, find_backup, keep_outdated
 from kvcore.lab.work_archive.layout import (
     ARCHIVE,
     LESSON_NAME,
-    OUTDATED,
     find_course_folder,
     summarize_paths,
 )
 from kvcore.lab.work_archive.reading import PackedWork, read_work
-from kvcore.lab.work_archive.released_hashes import is_released
 from kvcore.lab.work_archive.versions import (
     drop_earlier_predictions,
     fingerprint,
@@ -27,7 +25,11 @@ from kvcore.lab.work_archive.versions import (
     list_versions,
 )
 from kvcore.lesson_copies import NOTEBOOK_ERRORS, hash_variants, read_manifest
-from kvcore.lessons import FLEET
+from kvcore.lessons import FLEET, START_PAGE
+from kvcore.released_hashes import is_released
+from kvcore.work_backups import BACKUP_MARK, OUTDATED, back_up, find_backup, keep_outdated
+
+_REPORT_COLUMNS = 88  # JupyterLab would break longer lines inside a word
 
 
 def unpack_work(archive: str = ARCHIVE) -> None:
@@ -35,8 +37,8 @@ def unpack_work(archive: str = ARCHIVE) -> None:
 
     No edit is lost, and an unedited lesson never replaces one. If you edited a file in both places,
     the one in the folder is backed up beside it, for example as `NAME.old-1.ipynb`. Otherwise, the
-    version that seems later wins, and the other is kept in the hidden folder `.outdated`.
-    After an interruption, run this again.
+    version that seems later or edited wins. The other is kept in the hidden folder `.outdated`,
+    unless it is a lesson as it was released. After an interruption, run this again.
 
     Raises:
         FileNotFoundError: The archive is not beside the lessons.
@@ -53,11 +55,11 @@ def unpack_work(archive: str = ARCHIVE) -> None:
     calls = " or ".join(f"unpack_work({name!r})" for name in others)
     if not (folder / archive).is_file():
         advice = f"run {calls}" if calls else "upload the ZIP file there with the file browser"
-        raise FileNotFoundError(f"There is no file {archive} beside the lessons, so {advice}.")
+        raise FileNotFoundError(f"There is no file {archive} in {folder}, so {advice}.")
 
     work = read_work(folder / archive)
     restore = _Restore(folder, work)
-    is_complete = is_saved = False
+    is_complete = False
     try:
         for path, content in work.files:
             if not (path == PurePosixPath(archive) or path.match("work*.zip")):  # zipped by hand
@@ -67,20 +69,13 @@ def unpack_work(archive: str = ARCHIVE) -> None:
             # A retry must not take a file that couldn't be written for an outdated one.
             versions = {*get_transferred(progress), *list_versions(work.files, progress)}
             progress["transferred"] = dict.fromkeys(versions - restore.failed, True)
-            is_saved = progress_file.merge_progress(progress)
+            progress_file.merge_progress(progress)
         is_complete = True
     finally:
-        restore.report(archive, is_complete=is_complete)
-        if not is_complete:
-            print_message("The restore is incomplete. Run it again to finish it.")
-        elif work.progress:
-            unsaved = (
-                f"Your progress could not be saved. Check that {progress_file.path()} is writable "
-                "and that the disk has free space, and run this again."
-            )
-            print_message("Your progress is restored." if is_saved else unsaved)
-    if calls:
-        print_message(f"If you meant another archive, run {calls}.")
+        report = restore.report(archive, is_complete=is_complete, has_progress=bool(work.progress))
+        if calls:
+            report.append(_wrap(f"If you meant another archive, run {calls}."))
+        print_message("\n\n".join(report))
 
 
 class _Restore:
@@ -93,7 +88,8 @@ class _Restore:
     def __init__(self, folder: Path, work: PackedWork) -> None:
         self._folder = folder.resolve()
         self._packed = {self._folder / path for path, _ in work.files}
-        self._copied_hashes = {*work.copied_hashes, *read_manifest(folder).values()}
+        self._copied_here = set(read_manifest(folder).values())
+        self._copied_anywhere = self._copied_here | work.copied_hashes
         self._seen_here = get_transferred(progress_file.load_progress())
         self._seen_there = set().union(*map(get_transferred, work.progress))
 
@@ -102,7 +98,7 @@ class _Restore:
         self._outdated: list[PurePosixPath] = []
         self._added: list[PurePosixPath] = []
         self._replaced: list[PurePosixPath] = []
-        self._notes: list[str] = []
+        self._conflicts: list[PurePosixPath] = []
         self._left_out: dict[str, list[PurePosixPath]] = defaultdict(list)
         for path in work.left_out:
             self._left_out["a link, unreadable, or outside the course folder"].append(path)
@@ -124,7 +120,7 @@ class _Restore:
         is_backup = bool(BACKUP_MARK.search(path.name))
         if not target.exists():
             # The browser edition omits the fleet, and a backup of an unedited lesson is clutter.
-            if not ((is_backup or path.is_relative_to(FLEET)) and self._is_unedited(content)):
+            if not ((is_backup or path.is_relative_to(FLEET)) and self._is_known(content)):
                 target.parent.mkdir(parents=True, exist_ok=True)
                 write_atomically(target, content)
                 self._added.append(path)
@@ -134,69 +130,95 @@ class _Restore:
         if _are_equivalent(present, content):
             if not (LESSON_NAME.fullmatch(path.name) and _adds_outputs(content, present)):
                 return
-        elif self._is_unedited(content):
+        elif self._is_known(content):
             return
         elif is_backup:  # each side has numbered its own backups
             if not find_backup(target, content):
                 backup = back_up(target, content, mode, self._packed)
                 self._added.append(path.with_name(backup.name))
             return
-        elif not self._is_unedited(present):
-            is_packed_earlier = fingerprint(path, content) in self._seen_here
-            is_present_earlier = fingerprint(path, present) in self._seen_there
-            if is_packed_earlier and not is_present_earlier:
+        elif not is_released(hash_variants(present)):
+            if self._seems_unedited(content) or self._seems_earlier(path, content, present):
                 self._keep_outdated(path, content, mode)
                 self._kept.append(path)
                 return
-            if is_present_earlier and not is_packed_earlier:
-                self._keep_outdated(path, present, mode)
-            else:
-                backup = back_up(target, present, mode, self._packed)
-                self._notes.append(f"{path} had other edits here. They are now in {backup.name}.")
-        if not self._replaced:  # an autosave can open that dialog before the restore ends
-            button = "Revert" if sys.platform == "emscripten" else "Reload from Disk"
-            print_message(
-                f'If JupyterLab reports "File Changed", click {button}. '
-                "Don't press Enter, which overwrites the restored file. To keep a tab's unsaved "
-                "edits, first click Cancel and choose File > Save Notebook As."
-            )
+            self._set_aside(path, present, content, mode)
         write_atomically(target, content, mode=mode)
         self._replaced.append(path)
 
-    def _is_unedited(self, content: bytes) -> bool:
+    def _is_known(self, content: bytes) -> bool:
+        """Return whether a release or this folder's own course has the text of a file."""
         hashes = hash_variants(content)
-        return not self._copied_hashes.isdisjoint(hashes) or is_released(hashes)
+        return not self._copied_here.isdisjoint(hashes) or is_released(hashes)
+
+    def _seems_unedited(self, content: bytes) -> bool:
+        """A manifest can be wrong, because it also lists an answer that was in the original."""
+        hashes = hash_variants(content)
+        return not self._copied_anywhere.isdisjoint(hashes) or is_released(hashes)
+
+    def _seems_earlier(self, path: PurePosixPath, packed: bytes, present: bytes) -> bool:
+        return (
+            fingerprint(path, packed) in self._seen_here
+            and fingerprint(path, present) not in self._seen_there
+            and not self._seems_unedited(present)
+        )
+
+    def _set_aside(self, path: PurePosixPath, present: bytes, packed: bytes, mode: int) -> None:
+        is_present_earlier = fingerprint(path, present) in self._seen_there
+        is_packed_earlier = fingerprint(path, packed) in self._seen_here
+        if self._seems_unedited(present) or (is_present_earlier and not is_packed_earlier):
+            self._keep_outdated(path, present, mode)
+        else:
+            backup = back_up(self._folder / path, present, mode, self._packed)
+            self._conflicts.append(path.with_name(backup.name))
 
     def _keep_outdated(self, path: PurePosixPath, content: bytes, mode: int) -> None:
         if not find_backup(self._folder / path, content):
             backup = keep_outdated(self._folder, path, content, mode)
             self._outdated.append(path.with_name(backup.name))
 
-    def report(self, archive: str, *, is_complete: bool) -> None:
-        """Print what was restored, what was not, and which tabs are out of date."""
+    def report(self, archive: str, *, is_complete: bool, has_progress: bool) -> list[str]:
+        """Return paragraphs that say what was restored, what was not, and what to do next."""
+        lines = []
+        if not is_complete:
+            lines.append("The restore is incomplete. Run it again to finish it.")
         if restored := summarize_paths([*self._added, *self._replaced]):
-            print_message(f"Restored from {archive}: {restored}.")
-        elif is_complete and not (self._left_out or self._kept):
-            print_message(f"This folder already has all the edits in {archive}.")
+            lines.append(f"Restored from {archive}: {restored}.")
+        elif self._left_out or self._kept:
+            lines.append(f"No file was restored from {archive}.")
+        elif is_complete:
+            lines.append(f"This folder already has all the edits in {archive}.")
+        if is_complete and has_progress:
+            failure = progress_file.synchronize()
+            advice = f"{failure} Once that is fixed, run this again."
+            lines.append(advice if failure else "Your progress is restored.")
+
+        notes = [
+            f"Not restored ({reason}): {summarize_paths(paths)}."
+            for reason, paths in self._left_out.items()
+        ]
+        if self._conflicts:
+            notes.append(f"Your other edits here are now in {summarize_paths(self._conflicts)}.")
         if self._kept:
-            print_message(
-                f"Not replaced, because {archive} seems to have an earlier version: "
+            notes.append(
+                f"Not replaced, because {archive} seems to have an earlier or unedited version: "
                 f"{summarize_paths(self._kept)}. To restore that version, rename your file and run "
                 "this again."
             )
-        for note in self._notes:
-            print_message(note)
-        for reason, paths in self._left_out.items():
-            print_message(f"Not restored ({reason}): {summarize_paths(paths)}.")
-        if self._replaced:
-            print_message(_advise_reload(self._replaced))
+        paragraphs = ["\n".join(map(_wrap, lines)), *map(_wrap, notes)]
         if self._outdated:
-            print_message(
-                f"The versions that seem outdated are kept in the hidden folder {OUTDATED}: "
-                f"{summarize_paths(self._outdated)}. To continue with one, make the folder "
-                "visible, and move the file back under its original name:\n"
-                + _format_unhide_code(self._folder)
+            where = _wrap(
+                f"Versions that seem outdated are kept in the hidden folder {OUTDATED}: "
+                f"{summarize_paths(self._outdated)}. If you need one, make the folder visible:"
             )
+            paragraphs.append(f"{where}\n{_format_unhide_code(self._folder)}")
+        if self._replaced:
+            paragraphs.append("\n".join(map(_wrap, _advise_reload(self._replaced))))
+        return paragraphs
+
+
+def _wrap(text: str) -> str:
+    return textwrap.fill(text, _REPORT_COLUMNS, break_long_words=False, break_on_hyphens=False)
 
 
 def _format_unhide_code(folder: Path) -> str:
@@ -206,14 +228,16 @@ def _format_unhide_code(folder: Path) -> str:
     return f"import os; os.rename({str(start / OUTDATED)!r}, {str(start / name)!r})"
 
 
-def _advise_reload(paths: list[PurePosixPath]) -> str:
+def _advise_reload(paths: list[PurePosixPath]) -> list[str]:
     kind = "Notebook" if all(path.suffix == ".ipynb" for path in paths) else "…"
-    advice = (
-        f"If one of these is open, go to its tab and choose File > Reload {kind} from Disk: "
-        f"{summarize_paths(paths)}."
-    )
-    if len(paths) > 1:
-        advice += " If this notebook is among them, reload it last, because that clears this list."
+    button = "Revert" if sys.platform == "emscripten" else "Reload from Disk"
+    advice = [
+        f"If a restored file is open, choose File > Reload {kind} from Disk in its tab.",
+        f'If JupyterLab says "File Changed", click {button}. Enter would undo the restore.',
+        "To keep a tab's unsaved edits, first choose File > Save Notebook As.",
+    ]
+    if PurePosixPath(START_PAGE) in paths:
+        advice.append("Reload the start page last, because that clears its outputs.")
     return advice
 
 

@@ -1,7 +1,7 @@
 """Recognize a course file that is unchanged from any release.
 
-An archive may have no manifest, and the browser's manifest doesn't know a lesson that was saved
-before a site update.
+Only such a file is known to hold no work. A manifest shows that a file was copied, but the learner
+may have answered in the original.
 """
 
 from collections.abc import Iterable

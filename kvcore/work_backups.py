@@ -1,4 +1,4 @@
-"""Keep the version of a file that a pack or a restore replaces, once for each content."""
+"""Keep the version of a file that an update, a pack or a restore replaces, once per content."""
 
 import glob
 import re
@@ -6,8 +6,8 @@ from collections.abc import Container
 from pathlib import Path, PurePosixPath
 
 from kvcore.atomic_files import choose_backup_path, write_atomically
-from kvcore.lab.work_archive.layout import OUTDATED
 
+OUTDATED = ".outdated"  # a folder for versions that are probably no longer needed
 BACKUP_MARK = re.compile(r"(\.old-\d+)+(?=(\.[^.]*)?$)")
 
 
