@@ -15,7 +15,7 @@ import msgspec
 from kvcore.atomic_files import write_atomically
 from kvcore.lessons import COURSE, list_learner_files, locate, notebooks, number
 from kvcore.released_hashes import is_released
-from kvcore.work_backups import back_up, keep_outdated
+from kvcore.work_backups import OUTDATED, back_up, keep_outdated
 
 MANIFEST = ".copied.json"  # in the learner's folder: the hash of each file when it was copied
 HANDOUT_MARKER = ".handout"
@@ -69,7 +69,7 @@ def copy_lessons(folder: Path, course: Path = COURSE) -> list[str]:
         copied_hashes[name] = hash_content(content)
     if copied_hashes != read_manifest(folder):
         write_atomically(folder / MANIFEST, json.dumps(copied_hashes, indent=1).encode())
-    return messages + _report_backups(backups)
+    return messages + _report_backups(folder, backups)
 
 
 def read_original(source: Path) -> bytes:
@@ -106,7 +106,7 @@ def reset_lesson(lesson: Path, folder: Path) -> list[str]:
         messages.append(f"Your previous copy is {backup.name}.")
     _write_copy(content, target)
     update = target.with_suffix(".new.ipynb")
-    messages += _report_backups(_back_up_unreleased(folder, update, content, None))
+    messages += _report_backups(folder, _back_up_unreleased(folder, update, content, None))
     update.unlink(missing_ok=True)
     return messages
 
@@ -162,9 +162,11 @@ def _back_up_unreleased(
     return [keep_outdated(folder, PurePosixPath(file.relative_to(folder)), content, mode)]
 
 
-def _report_backups(backups: list[Path]) -> list[str]:
-    names = ", ".join(map(str, backups))
-    return [f"The replaced versions may have answers, so they are kept: {names}"] if names else []
+def _report_backups(folder: Path, backups: list[Path]) -> list[str]:
+    names = ", ".join(str(it.relative_to(folder)) for it in backups)
+    advice = f"If you miss an answer, copy its file from the hidden folder {folder / OUTDATED}. "
+    is_hidden = any(it.is_relative_to(folder / OUTDATED) for it in backups)
+    return [f"{advice * is_hidden}Backups of the replaced files: {names}"] if backups else []
 
 
 def _list_sources(content: bytes) -> list[list[str]] | None:

@@ -89,6 +89,11 @@ def test_fresh_resets_a_lesson_without_opening_jupyterlab(launch, monkeypatch, c
     assert lesson.with_suffix(".old-1.ipynb").read_text() == "my answer"
     assert launch.command is None
 
+    progress.unlink()
+    progress.mkdir()  # unreadable
+    assert app(["lab", "mine", "--fresh", "00"]) == 0
+    assert "could not clear its predictions" in capsys.readouterr().out
+
 
 def test_fresh_changes_nothing_if_the_original_has_a_conflict(launch, monkeypatch, capsys):
     (original := Path(FIRST_LESSON)).write_text("<<<<<<< ours", encoding="utf-8")

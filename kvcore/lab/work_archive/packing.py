@@ -77,24 +77,22 @@ def pack_work(archive: str = ARCHIVE, *, folder: str | Path | None = None) -> No
     Example:
         >>> pack_work()  # writes work.zip
     """
-    is_named = folder is not None
     folder = find_course_folder(None if folder is None else Path(folder).expanduser().resolve())
     target = folder / archive
-    is_damaged = target.suffix.lower() == ".zip" and not zipfile.is_zipfile(target)
-    if target.exists() and not (is_damaged or _is_work_archive(target)):
-        raise FileExistsError(f"{archive} already exists, so rename it or pass another name.")
-
     progress = progress_file.load_progress(folder)
     if progress_file.path(folder) != progress_file.path():  # checks save to the kernel's file
         progress_file.merge_into(progress, progress_file.load_progress())
     selection = _Selection(folder, target, progress)
-    # A learner may rename a lesson, but in any other folder, a notebook can be unrelated.
-    is_course = is_named or selection.is_course_folder
-    if not any(is_course or LESSON_NAME.search(it.name) for it in selection.list_notebooks()):
+    if not selection.has_lessons():
         raise FileNotFoundError(
-            f"Nothing was packed, because {folder} has no lessons that can be read. If they are "
-            'elsewhere, name their folder: pack_work(folder="path/to/lessons")'
+            f"Nothing was packed, because {folder} has no readable lesson, such as "
+            "03_revisions_and_cas.ipynb. If yours are elsewhere, name their folder: "
+            'pack_work(folder="path/to/lessons")'
         )
+    is_damaged = target.suffix.lower() == ".zip" and not zipfile.is_zipfile(target)
+    if target.exists() and not (is_damaged or _is_work_archive(target)):
+        raise FileExistsError(f"{archive} already exists, so rename it or pass another name.")
+
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as packed:
         for path, data in selection.contents.items():
@@ -157,9 +155,10 @@ class _Selection:
                 if file != folder and not is_hidden(file.name):
                     self.left_out[f"outside {folder.name}/"].append(PurePosixPath(file.name))
 
-    @property
-    def is_course_folder(self) -> bool:
-        return self._usual_mode is not None
+    def has_lessons(self) -> bool:
+        """Return whether a lesson is packed. In a course folder, it may have been renamed."""
+        is_course = self._usual_mode is not None
+        return any(is_course or LESSON_NAME.search(it.name) for it in self.list_notebooks())
 
     def list_notebooks(self) -> list[PurePosixPath]:
         """Return the packed notebooks that are in the course's own folders."""

@@ -137,11 +137,14 @@ class _Restore:
                 backup = back_up(target, content, mode, self._packed)
                 self._added.append(path.with_name(backup.name))
             return
+        elif self._seems_unedited(content):
+            self._keep_outdated(path, content, mode)
+            return
+        elif self._seems_earlier(path, content, present):
+            self._keep_outdated(path, content, mode)
+            self._kept.append(path)
+            return
         elif not is_released(hash_variants(present)):
-            if self._seems_unedited(content) or self._seems_earlier(path, content, present):
-                self._keep_outdated(path, content, mode)
-                self._kept.append(path)
-                return
             self._set_aside(path, present, content, mode)
         write_atomically(target, content, mode=mode)
         self._replaced.append(path)
@@ -175,7 +178,7 @@ class _Restore:
     def _keep_outdated(self, path: PurePosixPath, content: bytes, mode: int) -> None:
         if not find_backup(self._folder / path, content):
             backup = keep_outdated(self._folder, path, content, mode)
-            self._outdated.append(path.with_name(backup.name))
+            self._outdated.append(OUTDATED / path.with_name(backup.name))
 
     def report(self, archive: str, *, is_complete: bool, has_progress: bool) -> list[str]:
         """Return paragraphs that say what was restored, what was not, and what to do next."""
@@ -184,7 +187,7 @@ class _Restore:
             lines.append("The restore is incomplete. Run it again to finish it.")
         if restored := summarize_paths([*self._added, *self._replaced]):
             lines.append(f"Restored from {archive}: {restored}.")
-        elif self._left_out or self._kept:
+        elif self._left_out or self._kept or self._outdated:
             lines.append(f"No file was restored from {archive}.")
         elif is_complete:
             lines.append(f"This folder already has all the edits in {archive}.")
@@ -201,15 +204,15 @@ class _Restore:
             notes.append(f"Your other edits here are now in {summarize_paths(self._conflicts)}.")
         if self._kept:
             notes.append(
-                f"Not replaced, because {archive} seems to have an earlier or unedited version: "
+                f"Not replaced, because {archive} seems to have an earlier version: "
                 f"{summarize_paths(self._kept)}. To restore that version, rename your file and run "
                 "this again."
             )
         paragraphs = ["\n".join(map(_wrap, lines)), *map(_wrap, notes)]
         if self._outdated:
             where = _wrap(
-                f"Versions that seem outdated are kept in the hidden folder {OUTDATED}: "
-                f"{summarize_paths(self._outdated)}. If you need one, make the folder visible:"
+                "Versions that seem outdated or unedited are kept in a hidden folder: "
+                f"{summarize_paths(self._outdated)}. If you miss an answer, show that folder:"
             )
             paragraphs.append(f"{where}\n{_format_unhide_code(self._folder)}")
         if self._replaced:
