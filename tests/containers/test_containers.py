@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
@@ -57,6 +58,15 @@ def test_restarted_server_keeps_address_and_data() -> None:
             assert (await (await again.jetstream().key_value("b")).get("k")).value == b"1"
 
     asyncio.run(main())
+
+
+def test_cluster_closes_with_one_line_after_docker_has_stopped(monkeypatch, capsys) -> None:
+    cluster = Cluster.docker(1)
+    # The cleanup process has its own connection, so it still removes the container.
+    monkeypatch.setattr(docker_engine, "remove", Mock(side_effect=ConnectionError))
+    monkeypatch.setattr("kvcore.cluster.docker.containers.diagnose_docker", lambda: "not running")
+    cluster.close()
+    assert "kvcore cluster clean" in capsys.readouterr().err
 
 
 def test_a_killed_kernel_leaves_no_container_network_or_volume() -> None:
