@@ -102,6 +102,7 @@ NO_RELEASE = (
     "The key holds no valid release, so each service keeps its last one. "
     "Its history is gone, so the next rollout starts from the built-in v1."
 )
+BACK = "{}: rolled back by an operator.".format
 FIRST = "v1 is the stable version. Choose what to roll out."
 REFUSED = "No new rollout was started, because {} had not ended.".format
 
@@ -110,9 +111,9 @@ REFUSED = "No new rollout was started, because {} had not ended.".format
 @pytest.mark.parametrize(
     ("script", "statuses", "stable", "remarks"),
     [
-        ([("good", 1), ("back", 0)], [V2, "v2: rolled back."], 1, []),
-        ([("good", 0.6), ("terminal_back", 0)], [V2, "v2: rolled back."], 1, []),
-        ([("good", 1), ("back", 1), ("good", 0)], [V2, "v2: rolled back.", V3, "v3: done."], 3, []),
+        ([("good", 1), ("back", 0)], [V2, BACK("v2")], 1, []),
+        ([("good", 0.6), ("terminal_back", 0)], [V2, BACK("v2")], 1, []),
+        ([("good", 1), ("back", 1), ("good", 0)], [V2, BACK("v2"), V3, "v3: done."], 3, []),
         ([("good", 0), ("good", 0)], [V2, "v2: done."], 2, [REFUSED("v2")]),
         ([("terminal", 1), ("good", 0)], [V7, "v7: done."], 7, [REFUSED("v7")]),
         ([("good", 5), ("back", 0)], [V2, "v2: done."], 2, ["There is no rollout to roll back."]),
@@ -134,19 +135,24 @@ REFUSED = "No new rollout was started, because {} had not ended.".format
             2,
             [],
         ),
-        ([("silence", 0), ("good", 0)], [V2, "v2: rolled back."], 1, []),
+        (
+            [("silence", 0), ("good", 0)],
+            [V2, "v2: rolled back after a failed health check."],
+            1,
+            [],
+        ),
         (
             [("good", 0.3), ("put_invalid", 2), ("good", 1), ("back", 0)],
-            [V2, INVALID, "v2: rolled back."],
+            [V2, INVALID, BACK("v2")],
             1,
             [REFUSED("v2")],
         ),
-        ([("good", 0.3), ("delete", 2), ("back", 0)], [V2, INVALID, "v2: rolled back."], 1, []),
+        ([("good", 0.3), ("delete", 2), ("back", 0)], [V2, INVALID, BACK("v2")], 1, []),
         ([("good", 0.3), ("purge", 2), ("good", 0)], [V2, NO_RELEASE, V3, "v3: done."], 3, []),
         ([("terminal", 3), ("terminal", 3), ("reuse_version", 0)], [V7, "v7: done."], 7, []),
         (
             [("canary_by_hand", 35), ("back", 0)],
-            [V7, STOPPED("v7", "no operator advances it"), "v7: rolled back."],
+            [V7, STOPPED("v7", "no operator advances it"), BACK("v7")],
             7,
             [],
         ),

@@ -142,7 +142,9 @@ def is_rollback(before: Release, release: Release) -> bool:
 def describe_ending(before: Release, release: Release) -> str:
     """Return the status for a release without a canary, given the release that it replaced."""
     if is_rollback(before, release):
-        return f"v{before['next']['version']}: rolled back."
+        is_automatic = release["by"] == before["by"]  # each command signs with its own ID
+        cause = "after a failed health check" if is_automatic else "by an operator"
+        return f"v{before['next']['version']}: rolled back {cause}."
     version = release["stable"]["version"]
     if release["stable"] == before["next"]:
         return f"v{version}: done."
