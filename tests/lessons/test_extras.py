@@ -46,7 +46,9 @@ def test_unsafe_commit_rule_has_a_trace_after_it_passes():
     answer = tuple(right_answers("x3b")[0].parts.values())
     result = grade("x3b", answer, [1], timeout_factor=TIMEOUT_FACTOR)
     assert result, result.text
-    assert re.search(r"n1 acks.*n1 truncates.*was acked", " ".join(result.verdict.trace))
+    story = r"n1 acks.*(n\d) leads.*\1 appends tea.*n1 truncates.*was acked"
+    assert re.search(story, " ".join(result.verdict.trace))
+    assert "n1 (follower) has entries up to 5 " in result.verdict.diagram().alt  # as in the trace
 
 
 def test_only_without_the_term_rule_does_the_old_leader_commit():

@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, cast
 
 from kvcore.cluster import BaseCluster, run_isolated
@@ -73,14 +73,17 @@ async def _run_rule_trial(cluster: BaseCluster, rule: Rule, seed: int) -> RuleTr
         await asyncio.sleep(_RETRY_SECONDS)
     await cluster.heal()
     await asyncio.sleep(1)
-    events = tuple(_describe_events(scenario, began))
+    logs = group_logs(scenario.cluster, BUCKET)  # before `read_log` adds its consumer's entries
+    events = tuple(_describe_events(scenario, logs, began))
     violations = tuple(check_history(scenario.history, await scenario.read_log(), kept=HISTORY))
-    return RuleTrial(seed, put_outcome, violations, events, group_logs(scenario.cluster, BUCKET))
+    return RuleTrial(seed, put_outcome, violations, events, logs)
 
 
-def _describe_events(scenario: PartitionScenario, since: Nanos) -> Iterator[str]:
+def _describe_events(
+    scenario: PartitionScenario, logs: Sequence[ServerLog], since: Nanos
+) -> Iterator[str]:
     """Describe the bucket's trace events, in order."""
-    logs = group_logs(scenario.cluster, BUCKET)
+    leaders = {"n1", *(log.name for log in logs if log.role == "leader")}
     texts = {
         (log.name, entry.term, entry.index): entry.text
         for log in logs
@@ -88,12 +91,14 @@ def _describe_events(scenario: PartitionScenario, since: Nanos) -> Iterator[str]
     }
     for record in scenario.cluster.simulation.records:
         if since <= record.time and record.fields.get("group", GROUP) == GROUP:
-            text = _describe_event(record, texts)
+            text = _describe_event(record, texts, leaders)
             if text:
                 yield f"  {(record.time - SIMULATION_START_NS) / SECOND_NS:7.4f} s  {text}"
 
 
-def _describe_event(record: Trace, texts: Mapping[tuple[str, int, int], str]) -> str:
+def _describe_event(
+    record: Trace, texts: Mapping[tuple[str, int, int], str], leaders: set[str]
+) -> str:
     """Describe a trace event, or return an empty string if it is irrelevant."""
     fields, text = record.fields, str(record.fields.get("text", ""))
     match record.kind:
@@ -103,7 +108,7 @@ def _describe_event(record: Trace, texts: Mapping[tuple[str, int, int], str]) ->
             return f"partition: {fields['groups']}"
         case "heal":
             return "the partition heals"
-        case "append" if record.server in ("n1", "n4"):
+        case "append" if record.server in leaders:
             first, last, term = (cast("int", fields[name]) for name in ("first", "last", "term"))
             entries = ", ".join(
                 texts.get((record.server, term, index), "") for index in range(first, last + 1)
@@ -116,6 +121,7 @@ def _describe_event(record: Trace, texts: Mapping[tuple[str, int, int], str]) ->
         case "truncate":
             return f"{record.server} truncates its log from index {fields['from']}"
         case "send" if (ack := _ACK.search(text)) and GROUP in text:
-            return f"{record.server} acks revision {ack[1]}"
+            action = "acks" if record.server in leaders else "forwards the leader's ack of"
+            return f"{record.server} {action} revision {ack[1]}"
         case _:
             return ""
