@@ -1,6 +1,7 @@
 // Brings a cell's output into view if it has a panel, such as a verdict, until the user moves on.
 const SETTLE_MS = 200;
 const MARGIN = 8;
+const MODIFIERS = ["Shift", "Control", "Meta", "Alt"];
 const RUN_BUTTON = '[data-command="notebook:run-cell-and-select-next"]';
 
 // Scroll down as little as possible. If the output doesn't fit, its top stays in view.
@@ -28,6 +29,7 @@ function initialize() {
   });
 
   function onInput(event) {
+    if (MODIFIERS.includes(event.key)) return; // the next Shift+Enter may follow
     clearTimeout(timer);
     observer.disconnect();
     const isRun =
@@ -37,6 +39,7 @@ function initialize() {
         : event.type === "pointerdown" && event.target.closest(RUN_BUTTON);
     cell =
       isRun && event.target.closest(".jp-NotebookPanel")?.querySelector(".jp-mod-active.jp-Cell");
+    document.body.classList.toggle("kv-anchoring", !cell);
     // An earlier cell may still be running, and its output moves this one.
     if (cell) for (const each of [cell, cell.parentElement]) observer.observe(each);
   }

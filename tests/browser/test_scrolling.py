@@ -1,4 +1,4 @@
-"""After Shift+Enter, a tall output begins in view, and a verdict is in view as a whole."""
+"""Outputs are in view after Shift+Enter, and the table of contents reaches its headings."""
 
 import pytest
 
@@ -41,13 +41,42 @@ MEASURE = """async output => {
     const {top, bottom} = output.getBoundingClientRect();
     return [top, bottom].map(y => (y - view.top) / view.height);
 }"""
+# Until it is drawn, a cell of prose has the height of one line.
+APPEND_SECTIONS = """
+    const prose = {cell_type: 'markdown', source: 'word '.repeat(200)};
+    const code = {cell_type: 'code', source: 'print(*range(8), sep="\\n")'};
+    const section = name => [{cell_type: 'markdown', source: `## ${name}`}, prose, code, prose];
+    const added = [...'ABCDEFGHIJKL'].flatMap(section);
+    lesson.content.model.sharedModel.insertCells(cells.length, added);"""
+# JupyterLab attaches cells when it is idle, and Run All scrolls only once the last is attached.
+WAIT_FOR_CELLS = """
+    const isAttached = cell => cell.node.isConnected && !cell.isPlaceholder();
+    while (!lesson.content.widgets.every(isAttached)) await new Promise(requestAnimationFrame);
+    app.shell.activateById('table-of-contents');"""
+# A jump first lands on its target, and only then are the cells above it drawn.
+MEASURE_SETTLED = """async heading => {
+    const view = heading.closest(".jp-WindowedPanel-outer");
+    for (let frames = 0; frames < 10; ) {
+        const height = view.scrollHeight;
+        await new Promise(requestAnimationFrame);
+        frames = view.scrollHeight === height ? frames + 1 : 0;
+    }
+    return heading.getBoundingClientRect().top - view.getBoundingClientRect().top;
+}"""
 
 
-def test_output_is_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
+def click_in_table_of_contents(lab, name):
+    """Click a heading's entry, and return the heading's distance from the top of the view."""
+    lab.js(WAIT_FOR_CELLS)
+    lab.page.locator(".jp-tocItem-content:visible").get_by_text(name, exact=True).click()
+    return lab.page.locator(f"h2[data-jupyter-id={name}]").evaluate(MEASURE_SETTLED)
+
+
+def test_outputs_and_headings_are_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
     from playwright.sync_api import expect
 
     lab = laptop
-    lab.open_new_notebook()
+    path = lab.open_new_notebook()
     assert lab.run(SHOW_PANEL) == ""
     view = lab.page.locator(".jp-WindowedPanel-outer:visible")
     expect(view).to_have_css("overflow-anchor", "none", timeout=1000 * PAGE_S)
@@ -60,6 +89,7 @@ def test_output_is_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
         cell = view.locator(".jp-Cell", has_text=signal.name)
         next_cell = cell.locator("xpath=following-sibling::*[1]")
         expect(next_cell).to_be_in_viewport(ratio=0.5, timeout=1000 * PAGE_S)
+        lab.page.keyboard.press("Shift")  # as before the next Shift+Enter
         output = cell.locator(".jp-OutputArea")
         signal.touch()
         output.get_by_text("last line").wait_for()
@@ -68,3 +98,12 @@ def test_output_is_in_view_once_kvcore_lab_is_imported(laptop, tmp_path):
     run("print", 60, lambda top, _: 0 <= top < 1)
     run("show", 22, lambda top, bottom: 0 <= top < bottom <= 1)
     run("show", 60, lambda top, _: 0 <= top < 0.05)
+
+    lab.js(APPEND_SECTIONS)
+    lab.run_all()
+    assert 0 <= click_in_table_of_contents(lab, "E") < 50
+    run("print", 61, lambda top, _: 0 <= top < 1)
+
+    lab.js("await lesson.context.save(); lesson.dispose();")
+    lab.open(path)
+    assert 0 <= click_in_table_of_contents(lab, "H") < 50
