@@ -305,17 +305,8 @@ def _measure_fsync_ms() -> float:
     return max(statistics.median(times), 0.001)
 
 
-def _check_browser() -> Iterator[Finding]:
-    yield Finding("PASS", "nats-py", metadata.version("nats-py"))
-    yield Finding(
-        "WARN", "real servers", "unavailable in a browser; use `make lab` for those cells"
-    )
-    yield Finding("WARN", "stop button", "if it has no effect, Restart Kernel keeps your edits")
-    yield Finding("WARN", "reload", "keeps your edits; rerun the cells from the top")
-
-
 NOTEBOOK_CHECKS: tuple[Callable[[], Iterator[Finding]], ...] = (
-    (_check_python, _check_browser)
+    (_check_python,)
     if sys.platform == "emscripten"
     else (_check_python, _check_packages, _check_disk)
 )
