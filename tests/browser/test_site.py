@@ -46,6 +46,22 @@ button = Button(description='Loop')
 button.on_click(loop)
 display(button)
 """
+ANIMATION = """from IPython.display import clear_output
+for frame in range(20):
+    clear_output(wait=True)
+    print(frame)
+"""
+RECORD_ACKS_AND_NOTICES = """[window.acks, window.notices] = [[], []];
+lesson.sessionContext.iopubMessage.connect((_, {content}) => {
+    if (content.transient?.display_id === 'kv-ack') acks.push(content.data['text/plain']);
+});
+app.commands.commandExecuted.connect((_, {id, args}) => {
+    if (id === 'apputils:notify') notices.push(args.message);
+});"""
+ARE_ACKED = "return Promise.all(acks.map(url => fetch(url).then(() => false, () => true)));"
+# JupyterLite's socket delivers a request on a 4 ms timer, and timers fire in order.
+QUEUE_CELL = """lesson.sessionContext.session.kernel.requestExecute({code: '# queued'});
+await new Promise(delivered => setTimeout(delivered, 4));"""
 CHECK = "from kvcore.lab import check\ncheck('01a', get_text)"
 # JupyterLab would wait ten hours after this autosave.
 SLOW_AUTOSAVE = """const {contents} = app.serviceManager, {getTime} = Date.prototype;
@@ -211,12 +227,18 @@ def test_lesson_page_has_outputs_and_a_player(site, page):
 
 
 def test_lesson_runs_and_answer_survives_reload(site, page):
+    from playwright.sync_api import expect
+
     folder, base = site
     address = f"{base}/live/lab/index.html?path=work/{LESSON}"
     lab = open_lesson(page, address)
     lab.run_all()
     assert lab.errors() == []
     assert "get returns: b'hello'" in lab.text()
+    assert "Ready for the course." in lab.text()
+    assert "WARN " not in lab.text()
+    view = page.locator(".jp-WindowedPanel-outer")
+    expect(view).to_have_css("overflow-anchor", "none", timeout=1000 * PAGE_S)
     page.get_by_role("link", name="All lessons").click(trial=True)  # nothing covers it
 
     lab.run("cluster = Cluster.sim(servers=3, seed=3)\nplayer(cluster)")
@@ -235,17 +257,21 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     shown.get_by_role("button", name="fork and heal the network").click()
     shown.locator("summary:has-text('heal')").wait_for()
     shown.press("End")  # or the animation uses CPU time for the rest of the test
-    view = page.locator(".jp-WindowedPanel-outer")
-    assert view.evaluate("view => getComputedStyle(view).overflowAnchor") == "none"
+    expect(view).to_have_css("overflow-anchor", "auto", timeout=1000 * PAGE_S)
 
     assert "NOT YET" in lab.run(WRONG + CHECK)
     assert "PASS" in lab.run(RIGHT + CHECK)
+    lab.js(RECORD_ACKS_AND_NOTICES)
+    assert lab.run(ANIMATION) == "19\n"
+    assert set(lab.js(ARE_ACKED)) == {True}
     lab.start("while True:\n    print('again')")
     page.locator(".kv-progress").wait_for()
+    lab.js(QUEUE_CELL)
     page.get_by_role("button", name="Interrupt the kernel").click()
     with pytest.raises(Exception, match="KeyboardInterrupt"):
         lab.finish()
     page.locator(".kv-progress").wait_for(state="detached")
+    page.wait_for_function("() => notices.some(text => text.includes('Run them again'))")
 
     assert "# saved soon afterward" in lab.js(SLOW_AUTOSAVE)
     assert lab.js(EDIT_DURING_SAVE) == {"dirty": [True, False], "overlapped": False}
@@ -272,6 +298,7 @@ def test_lesson_runs_and_answer_survives_reload(site, page):
     status = "() => jupyterapp.shell.currentWidget.sessionContext.kernelDisplayStatus"
     page.wait_for_function(f"{status} === 'busy'")
     page.get_by_role("button", name="Interrupt the kernel").click()
+    page.get_by_text("You can wait").last.wait_for()
     page.get_by_role("button", name="Restart Kernel", exact=True).click()
     page.wait_for_function(f"{status} !== 'busy'")
     assert lab.run("print('button' in dir())") == "False\n"

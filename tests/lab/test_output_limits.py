@@ -32,6 +32,7 @@ class Kernel:
 
     def __init__(self):
         self.sent, self.timers = [], []
+        self.count_rendered = lambda: len(self.sent)
         self.stdout, self.stderr = Stream("stdout"), Stream("stderr")
         self.display_pub = SimpleNamespace(
             publish=self._record("display"), clear_output=self._record("clear")
@@ -44,6 +45,10 @@ class Kernel:
 
     def _record(self, kind):
         return lambda content="", **_: self.sent.append((kind, content))
+
+    def request_ack(self):
+        sent = len(self.sent)
+        return lambda: self.count_rendered() >= sent
 
     async def run_ast_nodes(self, cell):
         cell()
@@ -63,9 +68,11 @@ class Kernel:
 
 @pytest.fixture
 def kernel(monkeypatch):
-    """A kernel whose clock advances by 0.1 ms at each reading."""
+    """A kernel whose clock advances by 0.1 ms at each reading, and whose page keeps up."""
     monkeypatch.setattr(output_limits, "monotonic", count(step=0.0001).__next__)
-    return Kernel()
+    monkeypatch.setattr(output_limits, "request_signal", lambda *_: kernel.request_ack())
+    kernel = Kernel()
+    return kernel
 
 
 def format_lines(lines):
@@ -156,3 +163,23 @@ def test_an_animation_is_slowed_down_and_keeps_every_frame(kernel):
     kernel.run(animate)
     assert [frame for kind, frame in kernel.sent if kind == "display"] == list(range(500))
     assert len(kernel.sent) / output_limits.monotonic() < 50  # per second
+
+
+def test_an_animation_waits_for_a_slow_page(kernel):
+    kernel.count_rendered = lambda: output_limits.monotonic() * 10  # messages per second
+    backlogs = []
+
+    def animate():
+        for frame in range(50):
+            kernel.display_pub.clear_output(wait=True)
+            print(frame, file=kernel.stdout)
+            backlogs.append(len(kernel.sent) - kernel.count_rendered())
+
+    kernel.run(animate)
+    assert max(backlogs) < 60
+
+
+def test_an_animation_ends_although_its_notebook_is_closed(kernel):
+    kernel.count_rendered = lambda: 0
+    kernel.run(lambda: [kernel.display_pub.publish(frame) for frame in range(25)])
+    assert len(kernel.sent) == 25

@@ -2,6 +2,7 @@
 
 JupyterLite sends the page one message for each `write`, and Python writes far faster than the page
 renders. So after an initial burst, text is sent in batches and other messages wait for their turn.
+A slow page needs more time than that, so the kernel also waits for it to acknowledge messages.
 Once a cell's output reaches a size limit, only its end is kept, and shown when the cell finishes or
 prompts for input.
 """
@@ -15,6 +16,8 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
+from kvcore.lab.jupyterlite.page_signal import request_signal
+
 MAX_LINES = 5_000
 MAX_CHARACTERS = 500_000
 MAX_DISPLAY_CHARACTERS = 5_000_000  # about 100 plots
@@ -26,6 +29,8 @@ _MESSAGE_SECONDS = 0.03
 # The page renders about this much in the time of one message.
 _MESSAGE_LINES = 200
 _MESSAGE_CHARACTERS = 20_000
+_WINDOW_MESSAGES = 10  # per acknowledgment
+_ACK_TIMEOUT_SECONDS = 10  # A closed notebook sends none.
 _FULL = "\n[Too much output for a browser tab. The rest is dropped, except for its end.]\n"
 
 
@@ -61,12 +66,15 @@ class OutputLimiter:
         self._batch: list[str] = []
         self._tail: deque[Callable[[], object]] = deque(maxlen=_TAIL_WRITES)
         self._is_flush_scheduled = self._is_full = False
+        self._is_acked: Callable[[], bool] = lambda: True  # for the previous window
+        self._window_left = _WINDOW_MESSAGES
         self._reset_size()
         self._reset_rates()
 
         # IPython would keep a copy of every write, for its `%notebook` command.
         shell._tee = lambda channel: nullcontext()  # noqa: SLF001, ARG005
         publisher, hook, comms = shell.display_pub, shell.displayhook, shell.kernel.comm_manager
+        self._request_ack = partial(request_signal, publisher.publish, "kv-ack")
         publisher.publish = partial(self._display, publisher.publish)
         publisher.clear_output = partial(self._clear, publisher.clear_output)
         shell.send_comm = partial(self._send, shell.send_comm)
@@ -173,6 +181,16 @@ class OutputLimiter:
 
     def _wait(self, messages: int) -> None:
         self._flush()
+        self._wait_for_tokens(messages)
+        self._window_left -= messages
+        if self._window_left <= 0:
+            # Waiting for the previous window, not this one, costs nothing if the page keeps up.
+            deadline = monotonic() + _ACK_TIMEOUT_SECONDS
+            while not self._is_acked() and monotonic() < deadline:
+                self._wait_for_tokens(1)
+            self._is_acked, self._window_left = self._request_ack(), _WINDOW_MESSAGES
+
+    def _wait_for_tokens(self, messages: int) -> None:
         # Spin: Pyodide's `time.sleep` would run the event loop, which may be a simulation's.
         while messages:
             messages -= self._messages.take()

@@ -3,8 +3,12 @@
 const BUSY_MS = 15000;
 const STOPPING_MS = 3000;
 const RESTART = "kvcore:restart-kernel";
-const ADVICE = `Python is still busy. If the stop button (■) doesn't help, restart the kernel. \
-Your edits are kept; rerun the cells from the top.`;
+const ADVICE = `Python is still busy. You can wait, or press stop (■). If that fails, \
+restart the kernel and rerun the cells. Your edits are kept.`;
+const CANCELED = {
+  message: "The stop button also canceled the cells that were queued. Run them again.",
+  options: { autoClose: 10000 },
+};
 while (!window.jupyterapp) await new Promise((wake) => setTimeout(wake, 100));
 const { commands, shell } = window.jupyterapp;
 const watchers = new Map(); // by the ID of a notebook's or a console's tab
@@ -15,7 +19,12 @@ class KernelWatcher {
     this.restartButton = { label: "Restart Kernel", commandId: RESTART, args: { id } };
     sessionContext.statusChanged.connect(() => this.offerRestart(BUSY_MS));
     sessionContext.iopubMessage.connect((_, { content }) => {
-      if (content.transient?.display_id !== "kv-stop") return;
+      // JupyterLite reports this error for the first queued cell.
+      if (content.ename === "Kernel Interrupt") commands.execute("apputils:notify", CANCELED);
+      const signal = content.transient?.display_id;
+      // Earlier output is handled, so the kernel may send more (output_limits.py).
+      if (signal === "kv-ack") URL.revokeObjectURL(content.data["text/plain"]);
+      if (signal !== "kv-stop") return;
       URL.revokeObjectURL(this.stopUrl); // its cell has ended
       this.stopUrl = content.data["text/plain"];
     });
