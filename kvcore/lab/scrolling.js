@@ -14,6 +14,11 @@ function reveal(cell) {
   if (distance > 0) scroller.scrollBy(0, distance);
 }
 
+function hasRunningCell(element) {
+  const prompts = element?.querySelectorAll(".jp-InputPrompt") ?? [];
+  return [...prompts].some((prompt) => prompt.textContent.includes("*"));
+}
+
 function initialize() {
   if (window.kvcoreScrolling) return; // each kernel loads this script into the same page
   window.kvcoreScrolling = true;
@@ -24,7 +29,7 @@ function initialize() {
     timer = setTimeout(() => {
       reveal(cell);
       // Later, cells resize as they scroll into view, which must not pull the page back.
-      if (!cell.querySelector(".jp-InputPrompt")?.textContent.includes("*")) observer.disconnect();
+      if (!hasRunningCell(cell)) observer.disconnect();
     }, SETTLE_MS);
   });
 
@@ -39,7 +44,8 @@ function initialize() {
         : event.type === "pointerdown" && event.target.closest(RUN_BUTTON);
     cell =
       isRun && event.target.closest(".jp-NotebookPanel")?.querySelector(".jp-mod-active.jp-Cell");
-    document.body.classList.toggle("kv-anchoring", !cell);
+    if (cell || !hasRunningCell(event.target.closest(".jp-Notebook")))
+      document.body.classList.toggle("kv-anchoring", !cell);
     // An earlier cell may still be running, and its output moves this one.
     if (cell) for (const each of [cell, cell.parentElement]) observer.observe(each);
   }

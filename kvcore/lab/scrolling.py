@@ -4,8 +4,9 @@ JupyterLab scrolls to the next cell before the output arrives. The browser's scr
 holds that cell in place, so a tall output grows upward and out of view. Without anchoring it grows
 downward, so `scrolling.js` scrolls to the rest of a verdict.
 
-The script restores anchoring at the user's next input. A jump, as from the table of contents, needs
-it, because the cells above the target change their heights when they are first drawn.
+The script restores anchoring at the user's next input, unless that is in a notebook whose cell is
+still running. A jump, as from the table of contents, needs anchoring, because the cells above the
+target change their heights when they are first drawn.
 """
 
 from importlib.util import find_spec

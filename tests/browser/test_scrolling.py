@@ -82,7 +82,7 @@ def test_outputs_and_headings_are_in_view_once_kvcore_lab_is_imported(laptop, tm
     expect(view).to_have_css("overflow-anchor", "none", timeout=1000 * PAGE_S)
     lab.page.wait_for_function("() => window.kvcoreScrolling")
 
-    def run(show, lines, is_in_view):
+    def run(show, lines, is_in_view, *, turns_wheel=False):
         signal = tmp_path / f"{show}-{lines}"
         lab.js(PREPEND_CELLS, TALL_OUTPUT.format(signal=str(signal), show=show, lines=lines))
         lab.page.keyboard.press("Shift+Enter")
@@ -90,12 +90,15 @@ def test_outputs_and_headings_are_in_view_once_kvcore_lab_is_imported(laptop, tm
         next_cell = cell.locator("xpath=following-sibling::*[1]")
         expect(next_cell).to_be_in_viewport(ratio=0.5, timeout=1000 * PAGE_S)
         lab.page.keyboard.press("Shift")  # as before the next Shift+Enter
+        if turns_wheel:
+            expect(cell.locator(".jp-InputPrompt")).to_contain_text("*", timeout=1000 * PAGE_S)
+            view.dispatch_event("wheel")
         output = cell.locator(".jp-OutputArea")
         signal.touch()
         output.get_by_text("last line").wait_for()
         eventually(lambda: is_in_view(*output.evaluate(MEASURE)), PAGE_S, signal.name)
 
-    run("print", 60, lambda top, _: 0 <= top < 1)
+    run("print", 60, lambda top, _: 0 <= top < 1, turns_wheel=True)
     run("show", 22, lambda top, bottom: 0 <= top < bottom <= 1)
     run("show", 60, lambda top, _: 0 <= top < 0.05)
 
