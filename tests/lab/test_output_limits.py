@@ -181,5 +181,6 @@ def test_an_animation_waits_for_a_slow_page(kernel):
 
 def test_an_animation_ends_although_its_notebook_is_closed(kernel):
     kernel.count_rendered = lambda: 0
-    kernel.run(lambda: [kernel.display_pub.publish(frame) for frame in range(25)])
-    assert len(kernel.sent) == 25
+    kernel.run(lambda: [kernel.display_pub.publish(frame) for frame in range(100)])
+    assert len(kernel.sent) == 100
+    assert output_limits.monotonic() < 2 * output_limits._ACK_TIMEOUT_SECONDS  # virtual time

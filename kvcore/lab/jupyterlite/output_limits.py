@@ -67,6 +67,7 @@ class OutputLimiter:
         self._tail: deque[Callable[[], object]] = deque(maxlen=_TAIL_WRITES)
         self._is_flush_scheduled = self._is_full = False
         self._is_acked: Callable[[], bool] = lambda: True  # for the previous window
+        self._ack_deadline = 0.0
         self._window_left = _WINDOW_MESSAGES
         self._reset_size()
         self._reset_rates()
@@ -185,10 +186,12 @@ class OutputLimiter:
         self._window_left -= messages
         if self._window_left <= 0:
             # Waiting for the previous window, not this one, costs nothing if the page keeps up.
-            deadline = monotonic() + _ACK_TIMEOUT_SECONDS
-            while not self._is_acked() and monotonic() < deadline:
+            while not self._is_acked() and monotonic() < self._ack_deadline:
                 self._wait_for_tokens(1)
-            self._is_acked, self._window_left = self._request_ack(), _WINDOW_MESSAGES
+            if self._is_acked():
+                self._is_acked = self._request_ack()
+                self._ack_deadline = monotonic() + _ACK_TIMEOUT_SECONDS
+            self._window_left = _WINDOW_MESSAGES
 
     def _wait_for_tokens(self, messages: int) -> None:
         # Spin: Pyodide's `time.sleep` would run the event loop, which may be a simulation's.
@@ -218,5 +221,6 @@ class OutputLimiter:
         self._tail.clear()
 
     def _reset_rates(self) -> None:
+        self._is_acked = lambda: True  # the notebook may have been closed and reopened
         self._batches = _TokenBucket(_BATCH_SECONDS, burst=50)
         self._messages = _TokenBucket(_MESSAGE_SECONDS, burst=100)
