@@ -57,7 +57,7 @@ def test_good_config_rolls_out_and_bad_config_rolls_back(example):
     eventually(lambda: set(example.versions().values()) == {2})
 
     example.press("kill")
-    assert example.roll_out("too-large", 3) == "v3: rolled back after a failed health check."
+    assert example.roll_out("too-large", 3) == "v3: rolled back automatically."
     eventually(lambda: set(example.versions().values()) == {2})
     table = example.state()["table"]
     assert "v3 for 50 %" in table

@@ -135,12 +135,7 @@ REFUSED = "No new rollout was started, because {} had not ended.".format
             2,
             [],
         ),
-        (
-            [("silence", 0), ("good", 0)],
-            [V2, "v2: rolled back after a failed health check."],
-            1,
-            [],
-        ),
+        ([("silence", 0), ("good", 0)], [V2, "v2: rolled back automatically."], 1, []),
         (
             [("good", 0.3), ("put_invalid", 2), ("good", 1), ("back", 0)],
             [V2, INVALID, BACK("v2")],

@@ -143,7 +143,7 @@ def describe_ending(before: Release, release: Release) -> str:
     """Return the status for a release without a canary, given the release that it replaced."""
     if is_rollback(before, release):
         is_automatic = release["by"] == before["by"]  # each command signs with its own ID
-        cause = "after a failed health check" if is_automatic else "by an operator"
+        cause = "automatically" if is_automatic else "by an operator"
         return f"v{before['next']['version']}: rolled back {cause}."
     version = release["stable"]["version"]
     if release["stable"] == before["next"]:
