@@ -85,8 +85,8 @@ def pack_work(archive: str = ARCHIVE, *, folder: str | Path | None = None) -> No
     selection = _Selection(folder, target, progress)
     if not selection.has_lessons():
         raise FileNotFoundError(
-            f"Nothing was packed, because {folder} has no readable lesson, such as "
-            "03_revisions_and_cas.ipynb. If yours are elsewhere, name their folder: "
+            f"Nothing was packed, because {folder} has no readable notebook that is named like a "
+            "lesson, such as 03_mine.ipynb. If your lessons are elsewhere, name their folder: "
             'pack_work(folder="path/to/lessons")'
         )
     is_damaged = target.suffix.lower() == ".zip" and not zipfile.is_zipfile(target)
