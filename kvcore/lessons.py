@@ -22,6 +22,14 @@ PARTS = {  # by the number of their first lesson
     "b1": "Part IV: Build your own",
     "x1": "Extras",
 }
+QUESTION_MODULES = {  # in kvcourse.questions, by lesson; `kvcore --help` must not import them
+    "02": "streams",
+    "03": "revisions",
+    "04": "elections",
+    "05": "commits",
+    "06": "partitions",
+    "07": "linearizability",
+}
 KEY_PREFIX = "kvcore-key-"  # of the keys that `kvcore questions` writes; ignore files repeat it
 _PRIVATE_PATH = re.compile(rf"^kvcourse/|(^|/)(\.|__pycache__/|{KEY_PREFIX})")
 

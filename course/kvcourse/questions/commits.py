@@ -1,55 +1,70 @@
 """After lesson 05: what does the leader commit, and which entries can still be overwritten?
 
-Ignoring the own-term rule matters only while the commit index must stay, and that answer alone
-could be guessed. So a question asks about three moments, and the index stays at the first one,
-two or all three.
+Once an entry of the leader's term has committed, the own-term rule no longer matters. So part (a)
+asks about separate cases: in a sequence of moments, the first answer would always be the old index.
 """
 
-from collections.abc import Sequence
-from itertools import combinations
+from collections.abc import Iterator, Sequence
 from random import Random
 from statistics import median_low
 
+from kvcore.raft.entry import Entry, EntryKind
+from kvcore.raft.log import Log
+from kvcore.raft.rules import advance_commit
 from kvcourse.questions.log_picture import draw_logs
-from kvcourse.questions.question import KeyedQuestion, Part, join_words
+from kvcourse.questions.question import KeyedQuestion, Kind, Part, join_commas, join_words
 from kvcourse.questions.raft_runs import (
-    MAX_STRICT_TERMS,
-    LeaderView,
+    NAMES,
     TermEnd,
     iter_term_ends,
+    list_voters,
     list_winners,
     read_ends,
 )
 
-# At how many moments the commit index stays, and which entries above it can be overwritten.
-_ANSWER_TYPES = {
-    **{(stays, at_risk): 2 for stays in (1, 2) for at_risk in ("none", "some", "all")},
-    (3, "even one that a majority has confirmed"): 5,  # Figure 8
-    (3, "some"): 1,
-}
+_FIGURE_8, _SAFE_MAJORITY = "Figure 8", "the entries on a majority are safe"
+_CASES = 3
+
+_Matches = tuple[int, ...]
 
 
-def generate_commit_question(rng: Random) -> KeyedQuestion:
-    """Return a question in which ignoring the own-term rule gives a wrong answer."""
-    ((stays, at_risk),) = rng.choices(list(_ANSWER_TYPES), list(_ANSWER_TYPES.values()))
-    for attempt, state in enumerate(iter_term_ends(rng)):
-        old_commit, now = state.views[0].commit, state.views[-1]
-        earlier = [view for view in state.views[:-1] if median_low(view.matches) > old_commit]
-        choices = [
-            (*pair, now)
-            for pair in combinations(earlier, 2)
-            if sum(view.commit == old_commit for view in (*pair, now)) == stays
-        ]
-        if choices and (_classify_risk(state) == at_risk or attempt > MAX_STRICT_TERMS):
-            return _write_question(state, rng.choice(choices))
-    raise AssertionError("the runs never end")
+def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
+    """Yield questions in which ignoring the own-term rule gives a wrong answer."""
+    stays = rng.choice((1, 1, 2))  # in how many cases the commit index does
+    # Without Figure 8, "all above the commit index" is the only mistake that (b) can expose.
+    is_more_safe = level == _SAFE_MAJORITY or rng.random() < 0.6
+    for state in iter_term_ends(rng):
+        safe = _count_safe(state)
+        is_suitable = (
+            (safe < _count_on_majority(state)) == (level == _FIGURE_8)
+            and (safe > state.commit) == is_more_safe
+            and (cases := _draw_cases(state, stays, rng))
+        )
+        yield _write_question(state, cases) if is_suitable else None
 
 
-def _classify_risk(state: TermEnd) -> str:
-    safe, now = _count_safe(state), state.views[-1]
-    if safe < median_low(now.matches):
-        return "even one that a majority has confirmed"
-    return {now.commit: "all", len(state.logs[state.leader]): "none"}.get(safe, "some")
+def _draw_cases(state: TermEnd, stays: int, rng: Random) -> list[_Matches]:
+    """Return match indexes that the leader could reach, with different indexes on a majority."""
+    last = len(state.logs[state.leader])
+    by_majority: dict[int, _Matches] = {}
+    for _ in range(30):
+        matches = {name: rng.randint(_count_shared(state, name), last) for name in NAMES}
+        # Not all five, because the Raft paper also lets a leader commit what every server has.
+        silent = rng.sample([name for name in NAMES if name != state.leader], rng.choice((1, 2)))
+        case = tuple(0 if name in silent else matches[name] for name in NAMES)
+        by_majority[median_low(case)] = case
+    above = [case for index, case in by_majority.items() if index > state.commit]
+    staying = [case for case in above if _compute_commit(state, case) == state.commit]
+    advancing = [case for case in above if case not in staying]
+    if len(staying) < stays or len(advancing) < 2:  # with one, it would be the last index
+        return []
+    return rng.sample(rng.sample(staying, stays) + rng.sample(advancing, _CASES - stays), _CASES)
+
+
+def _compute_commit(state: TermEnd, matches: _Matches) -> int:
+    terms = state.logs[state.leader]
+    entries = tuple(Entry(n, term, EntryKind.NOOP, b"") for n, term in enumerate(terms, 1))
+    return advance_commit(matches, Log(entries=entries), terms[-1], state.commit)
 
 
 def _count_shared(state: TermEnd, name: str) -> int:
@@ -57,59 +72,74 @@ def _count_shared(state: TermEnd, name: str) -> int:
     return sum(a == b for a, b in zip(state.logs[name], state.logs[state.leader], strict=False))
 
 
+def _count_on_majority(state: TermEnd) -> int:
+    return median_low(_count_shared(state, name) for name in NAMES)
+
+
 def _count_safe(state: TermEnd) -> int:
     """Return how many of the leader's entries every possible winner of the next election has."""
     return min(_count_shared(state, name) for name in list_winners(read_ends(state.logs)))
 
 
-def _write_question(state: TermEnd, views: Sequence[LeaderView]) -> KeyedQuestion:
+def _write_question(state: TermEnd, cases: Sequence[_Matches]) -> KeyedQuestion:
     leader, log = state.leader, state.logs[state.leader]
-    confirmed = [median_low(view.matches) for view in views]
-    entries = [f"{index} (t{log[index - 1]})" for index in confirmed]
-    first, then, now = (str(view.matches).replace(" ", "\N{NO-BREAK SPACE}") for view in views)
+    confirmed = [median_low(case) for case in cases]
+    listed = join_words((str(it).replace(" ", "\N{NO-BREAK SPACE}") for it in cases), "or")
     commits = Part(
-        f"The match indexes that {leader} has for n1 to n5 were first {first}, then {then}, and "
-        f"are now {now}. What is its commit index at each of these three moments?",
-        ", ".join(str(view.commit) for view in views),
-        f"The last entry that a majority has confirmed is first {entries[0]}, then {entries[1]}, "
-        f"and now {entries[2]}. Only an entry of term {log[-1]} advances the commit index.",
+        f"Suppose that {leader} goes on replicating, until its match indexes for n1 to n5 are "
+        f"{listed}. What is its commit index in each of these three separate cases?",
+        join_commas(_compute_commit(state, case) for case in cases),
+        "The last entries that a majority has confirmed are "
+        f"{join_words(f'{index} (t{log[index - 1]})' for index in confirmed)}. "
+        f"Only an entry of term {log[-1]} advances the commit index.",
+        f"Ignoring the own-term rule gives {join_commas(confirmed)}.",
+        points=3,
     )
-    mistake = f"Ignoring the own-term rule gives (a) {', '.join(map(str, confirmed))}."
-    safe = _count_safe(state)
-    if safe < confirmed[-1]:
-        mistake += f" In (b), entry {safe + 1} is on a majority, but that doesn't make it safe."
-    elif safe > views[-1].commit:
-        mistake += f" In (b), entry {safe} is above the commit index, but every winner has it."
     return KeyedQuestion(
         "Commit",
         f"In a Raft group of five servers, {leader} leads term {log[-1]}, the highest so far. When "
-        f"it was elected, its commit index was {state.views[0].commit}. The picture shows the logs "
-        "on disk now. Messages and replies may have been lost, and none is in flight. A "
+        f"it was elected, its commit index was {state.commit}, and it still is. The picture shows "
+        "the logs on disk now. Messages and replies can be lost, and none is in flight. A "
         "follower's match index is 0 until it confirms an entry, and the leader's own is its last "
         "index.",
         draw_logs(state.logs, leader),
-        (commits, _ask_about_overwriting(state, safe)),
-        mistake,
+        (commits, _ask_about_overwriting(state)),
     )
 
 
-def _ask_about_overwriting(state: TermEnd, safe: int) -> Part:
-    leader, winners = state.leader, list_winners(read_ends(state.logs))
-    at_risk = range(safe + 1, len(state.logs[leader]) + 1)
+def _ask_about_overwriting(state: TermEnd) -> Part:
+    leader, log, ends = state.leader, state.logs[state.leader], read_ends(state.logs)
+    safe, copied, winners = _count_safe(state), _count_on_majority(state), list_winners(ends)
+    votes = join_words(f"{name} would get {len(list_voters(ends, name))}" for name in NAMES)
     explanation = (
-        f"The logs that are up to date enough for three votes are those of {join_words(winners)}, "
-        f"and they all match the leader's up to index {safe}."
+        f"The next leader needs three votes: {votes}. So only {join_words(winners)} can win, and "
+        f"they all match the log of {leader} up to index {safe}."
     )
-    if at_risk:
+    if safe < len(log):
         rival = next(name for name in winners if _count_shared(state, name) == safe)
+        terms = state.logs[rival][safe:]
+        held = f"an entry of term {terms[0]}" if terms else "no entry"
         explanation += (
-            f" At index {safe + 1}, {rival} has another entry or none, so as leader it would "
-            "overwrite or truncate everything from there on."
+            f" {rival} can win with the votes of {join_words(list_voters(ends, rival))}. It has "
+            f"{held} at index {safe + 1}, so it would replace everything from there on."
         )
+    if safe < copied:
+        mistake = (
+            f"Counting copies gives {join_words(range(copied + 1, len(log) + 1))}. "
+            f"Entry {safe + 1} is on a majority, but that doesn't make it safe."
+        )
+    else:
+        uncommitted = join_words(range(state.commit + 1, len(log) + 1))
+        mistake = f"Listing everything above the commit index gives {uncommitted}."
     return Part(
-        f"Now {leader} restarts before it sends anything more, and any server may campaign. Which "
-        f"entries in the log of {leader} could the next leader overwrite or truncate? Write all "
-        "their indexes, or “none”.",
-        join_words(at_risk),
+        f"Suppose instead that {leader} restarts now, with the logs as in the picture, and that "
+        f"any server may campaign. Which entries in the log of {leader} could the next leader "
+        "overwrite or truncate? Write all their indexes, or “none”.",
+        join_words(range(safe + 1, len(log) + 1)),
         explanation,
+        mistake,
+        points=3,
     )
+
+
+KIND = Kind(_search, (_FIGURE_8,), max_attempts=20_000, practice_levels=(_SAFE_MAJORITY,))

@@ -1,11 +1,11 @@
 """After lesson 04: given five logs, who votes for whom, and who can become leader?"""
 
+from collections.abc import Iterator
 from random import Random
 
 from kvcourse.questions.log_picture import draw_logs
-from kvcourse.questions.question import KeyedQuestion, Part, join_words
+from kvcourse.questions.question import KeyedQuestion, Kind, Part, join_words
 from kvcourse.questions.raft_runs import (
-    MAX_STRICT_TERMS,
     NAMES,
     LogEnds,
     Logs,
@@ -15,42 +15,48 @@ from kvcourse.questions.raft_runs import (
     read_ends,
 )
 
-# How many servers vote for the candidate, and how many can win. The weights follow the number of
-# sets of that size, so that every set of voters is about equally likely.
-_ANSWER_TYPES = {(1, 3): 1, (2, 3): 4, (3, 3): 3, (3, 4): 3, (4, 3): 3, (4, 4): 1, (5, 3): 1}
+# By level, how many servers can win, and how many vote for the candidate. The repeats follow the
+# number of sets of that size, so that every set of voters is about equally likely.
+_COUNTS = {
+    "three winners": (3, (1, 2, 2, 2, 2, 3, 3, 3, 3, 3, 4, 4, 4, 5)),
+    "equal logs": (4, (3, 3, 3, 4)),
+}
 
 
-def generate_election_question(rng: Random) -> KeyedQuestion:
-    """Return a question in which preferring the longer log gives a wrong answer."""
-    ((votes, winners),) = rng.choices(list(_ANSWER_TYPES), list(_ANSWER_TYPES.values()))
-    for attempt, state in enumerate(iter_term_ends(rng)):
+def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
+    """Yield questions in which preferring the longer log gives a wrong answer to both parts."""
+    winners, votes = _COUNTS[level][0], rng.choice(_COUNTS[level][1])
+    for state in iter_term_ends(rng):
         ends = read_ends(state.logs)
-        is_strict = attempt <= MAX_STRICT_TERMS
-        if is_strict and len(list_winners(ends)) != winners:
-            continue
-        # A wrong rule is the real one, applied to a distorted view of the logs.
-        distorted = {
-            "Comparing lengths before terms": {name: (n, term) for name, (term, n) in ends.items()},
-            "Comparing only lengths": {name: (n, 0) for name, (_, n) in ends.items()},
-        }
-        if len(list_winners(ends)) == 3:  # more winners test equal logs instead
-            distorted["Comparing only terms"] = {name: (end[0], 0) for name, end in ends.items()}
-        for candidate in rng.sample(NAMES, len(NAMES)):
-            if is_strict and len(list_voters(ends, candidate)) != votes:
-                continue
-            wrong = {rule: _format_answer(view, candidate) for rule, view in distorted.items()}
-            if _format_answer(ends, candidate) not in wrong.values():
-                del wrong["Comparing only lengths"]  # nearly the same mistake as the first
-                mistake = " ".join(f"{rule} gives {answer}." for rule, answer in wrong.items())
-                return _write_question(state.logs, candidate, mistake)
-    raise AssertionError("the runs never end")
+        candidates = [
+            name
+            for name in (NAMES if len(list_winners(ends)) == winners else ())
+            if len(list_voters(ends, name)) == votes and _defeats_wrong_rules(ends, name)
+        ]
+        yield _write_question(state.logs, rng.choice(candidates)) if candidates else None
 
 
-def _format_answer(ends: LogEnds, candidate: str) -> str:
-    return f"(a) {join_words(list_voters(ends, candidate))}; (b) {join_words(list_winners(ends))}"
+def _swap_priority(ends: LogEnds) -> LogEnds:
+    """Return logs on which the real rule compares the lengths of these before their terms."""
+    return {name: (index, term) for name, (term, index) in ends.items()}
 
 
-def _write_question(logs: Logs, candidate: str, mistake: str) -> KeyedQuestion:
+def _defeats_wrong_rules(ends: LogEnds, candidate: str) -> bool:
+    only_lengths = {name: (index, 0) for name, (_, index) in ends.items()}
+    only_terms = {name: (term, 0) for name, (term, _) in ends.items()}
+    right, *by_length, by_term = (
+        (list_voters(view, candidate), list_winners(view))
+        for view in (ends, _swap_priority(ends), only_lengths, only_terms)
+    )
+    voters, winners = right
+    return (
+        voters != winners  # or one answer could be copied to the other part
+        and all(it[0] != voters and it[1] != winners for it in by_length)
+        and (by_term != right or len(winners) > 3)
+    )
+
+
+def _write_question(logs: Logs, candidate: str) -> KeyedQuestion:
     ends = read_ends(logs)
     voters = list_voters(ends, candidate)
     term, index = ends[candidate]
@@ -61,6 +67,7 @@ def _write_question(logs: Logs, candidate: str, mistake: str) -> KeyedQuestion:
     ]
     rivals = f"A server refuses if its log is more up to date: {join_words(refusals)}."
     votes = join_words(f"{name} gets {len(list_voters(ends, name))}" for name in NAMES)
+    mistake, swapped = "Comparing lengths before terms gives {}.", _swap_priority(ends)
     return KeyedQuestion(
         "Leader election",
         "The five servers of a Raft group have just restarted with these logs, and none of them "
@@ -73,12 +80,18 @@ def _write_question(logs: Logs, candidate: str, mistake: str) -> KeyedQuestion:
                 join_words(voters),
                 f"The log of {candidate} ends with entry {index} of term {term}. "
                 + (rivals if refusals else "No other log is more up to date."),
+                mistake.format(join_words(list_voters(swapped, candidate))),
+                points=2,
             ),
             Part(
                 "Which servers would win if they were the only candidate?",
                 join_words(list_winners(ends)),
                 f"A winner needs three votes, including its own: {votes}.",
+                mistake.format(join_words(list_winners(swapped))),
+                points=2,
             ),
         ),
-        mistake,
     )
+
+
+KIND = Kind(_search, ("three winners",), max_attempts=20_000, practice_levels=("equal logs",))

@@ -1,39 +1,57 @@
 """Choose a question by its lesson and seed, and show it in a notebook."""
 
 import secrets
-from collections.abc import Callable
 from html import escape
+from importlib import import_module
+from itertools import islice
 from random import Random
 
+from kvcore.lessons import QUESTION_MODULES
 from kvcore.viz.figure import show_html
-from kvcourse.questions.commits import generate_commit_question
-from kvcourse.questions.elections import generate_election_question
-from kvcourse.questions.linearizability import generate_history_question
-from kvcourse.questions.question import KeyedQuestion
-
-_GENERATORS: dict[str, Callable[[Random], KeyedQuestion]] = {
-    "04": generate_election_question,
-    "05": generate_commit_question,
-    "07": generate_history_question,
-}
-LESSONS = tuple(_GENERATORS)
+from kvcourse.questions.question import KeyedQuestion, Kind, NoQuestionError
 
 
 def normalize_lesson(lesson: object) -> str:
     """Return a lesson's number with its leading zero. Raises `ValueError` if it has no questions."""
-    if (number := str(lesson).zfill(2)) not in LESSONS:
-        raise ValueError(f"Lesson {lesson!r} has no questions. Choose one of {', '.join(LESSONS)}.")
+    if (number := str(lesson).zfill(2)) not in QUESTION_MODULES:
+        choices = ", ".join(QUESTION_MODULES)
+        raise ValueError(f"Lesson {lesson!r} has no questions. Choose one of {choices}.")
     return number
 
 
+def load_kind(lesson: str) -> Kind:
+    """Import the kind of question on a lesson, such as "05"."""
+    kind: Kind = import_module(f"kvcourse.questions.{QUESTION_MODULES[lesson]}").KIND
+    return kind
+
+
 def generate_question(lesson: str | int, seed: str | int) -> KeyedQuestion:
-    """Return a question on a lesson. Within a release, a seed gives the same one everywhere."""
+    """Return a question of any level. Within a release, a seed gives the same one everywhere."""
     number = normalize_lesson(lesson)
-    return _GENERATORS[number](Random(f"{seed}/{number}"))
+    kind, rng = load_kind(number), Random(f"{seed}/{number}")
+    return _find_question(number, rng.choice(kind.levels + kind.practice_levels), rng)
+
+
+def generate_exam_question(lesson: str, seed: str, version: int, position: int) -> KeyedQuestion:
+    """Return one of a lesson's questions on a sheet. Its level is the same in all versions."""
+    levels = load_kind(lesson).levels
+    level = Random(f"{seed}/{lesson}").sample(levels, len(levels))[position % len(levels)]
+    return _find_question(lesson, level, Random(f"{seed}/{version}/{position}/{lesson}"))
+
+
+def _find_question(lesson: str, level: str, rng: Random) -> KeyedQuestion:
+    kind = load_kind(lesson)
+    for question in islice(kind.search(rng, level), kind.max_attempts):
+        if question:
+            return question
+    raise NoQuestionError(
+        f"Found no question on lesson {lesson} ({level}) in {kind.max_attempts:,} attempts. "
+        "Has one of kvcore's rules changed?"
+    )
 
 
 def practice(lesson: str | int, *, seed: str | int | None = None) -> None:
-    """Show a new question on lesson 04, 05 or 07, with its answer folded.
+    """Show a new question on a lesson that has a "More practice" section, with its answer folded.
 
     Args:
         lesson: The lesson's number.

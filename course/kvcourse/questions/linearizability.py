@@ -1,6 +1,6 @@
 """After lesson 07: given a history, find a valid order, or say why there is none."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import combinations, permutations
 from random import Random
 from typing import TypeAlias
@@ -15,88 +15,99 @@ from kvcourse.exercises.lesson07_reads.histories import (
     linearize,
     plain_history,
 )
-from kvcourse.questions.question import KeyedQuestion, Part
+from kvcourse.questions.question import KeyedQuestion, Kind, Part, join_words
 
-_CLIENTS, _NAMES, _NEW_PRICES = ("ann", "bo", "cy"), "ABCDEF", (12, 14)
-_MAX_ORDERS = 4  # the key lists them all
+_CLIENTS, _NAMES, _NEW_PRICES = ("ann", "bo", "cy", "di"), "ABCDEFG", (12, 14, 16)
+_TWO_ORDERS, _FIRST_PRICE = "two conflicting orders", "a return to the first price"
+_MAX_ORDERS = 6  # the key lists them all
 
 _Calls: TypeAlias = Sequence[PriceCall]
 _Key: TypeAlias = tuple[str, str, str]  # the answer, its explanation and the likely mistake
 
 
-def generate_history_question(rng: Random) -> KeyedQuestion:
-    """Return a question that can't be answered by sorting the calls, or by checking each get."""
-    is_valid, returns_to_initial = rng.choice((True, False)), rng.choice((True, False))
+def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
+    """Yield questions that can't be answered by sorting the calls, or by checking each get."""
+    is_valid, is_unanswered_read = rng.choice((True, False)), rng.choice((True, False))
     while True:
         # A valid and an invalid history share their bars, their prices and their first get, so
         # none of these is a clue.
-        variants = _generate_variants(rng)
-        invalid = [
-            (it, key) for it in variants if (key := _explain_invalid(it, returns_to_initial))
-        ]
-        valid = [(it, key) for it in variants if invalid and (key := _explain_valid(it))]
-        if valid:
-            break
-    calls, (answer, explanation, mistake) = rng.choice(valid if is_valid else invalid)
-    dashed = " The dashed bar never got a reply." * any(it.ended == NOT_ANSWERED for it in calls)
+        variants = _generate_variants(rng, is_unanswered_read)
+        valid = [(it, key) for it in variants if (key := _explain_valid(it))]
+        invalid = [(it, key) for it in variants if valid and (key := _explain_invalid(it, level))]
+        yield _write_question(*rng.choice(valid if is_valid else invalid)) if invalid else None
+
+
+def _write_question(calls: _Calls, key: _Key) -> KeyedQuestion:
     prompt = (
-        "Is this history linearizable? If so, list all six letters in a valid order. If not, "
-        "explain why, and name the operations that contradict each other."
+        "Is this history linearizable? If so, list the letters of the operations that took effect, "
+        "in a valid order. If not, explain why, and name the operations that contradict each other."
     )
     return KeyedQuestion(
         "Linearizability",
-        f"Three clients share one price. It is {INITIAL_PRICE} at first, and only the two puts "
-        f"change it. Each bar runs from request to reply.{dashed}",
+        f"Four clients share one price. It is {INITIAL_PRICE} at first, and only the three puts "
+        "can change it. Each bar runs from request to reply. The dashed bar never got a reply.",
         plain_history(calls),
-        (Part(prompt, answer, explanation, lines=3),),
-        mistake,
+        (Part(prompt, *key, points=4, lines=3),),
     )
 
 
-def _generate_variants(rng: Random) -> list[_Calls]:
+def _generate_variants(rng: Random, is_unanswered_read: bool) -> list[_Calls]:
     """Return histories that differ only in which of the later gets returns which price."""
-    times = rng.sample(range(1, 13), 12)
+    times = list(range(1, 14))
+    sent = times.pop(rng.randrange(7))  # the put without a reply
+    rng.shuffle(times)
     times = [time for first in (0, 4, 8) for time in sorted(times[first : first + 4])]
     spans = list(zip(times[::2], times[1::2], strict=True))
     if any(ended - began < 2 for began, ended in spans):
         return []  # too short for a label
     calls = [
         PriceCall(_CLIENTS[position // 2], "get", 0, *span, name=_NAMES[position])
-        for position, span in enumerate(spans)
+        for position, span in enumerate([*spans, (sent, NOT_ANSWERED)])
     ]
-    for position, price in zip(rng.sample(range(6), 2), _NEW_PRICES, strict=True):
+    prices = rng.sample(_NEW_PRICES, 3)
+    for position, price in zip((*rng.sample(range(6), 2), 6), prices, strict=True):
         calls[position] = replace(calls[position], operation="put", price=price)
-    position = rng.choice((1, 3, 5))  # a client's last call
-    if calls[position].operation == "put" and calls[position].began < 9:  # its label is longer
-        calls[position] = replace(calls[position], ended=NOT_ANSWERED)
-    # Both puts are read, so every valid order includes a put that got no reply.
-    read = rng.sample([*_NEW_PRICES, *rng.choices((INITIAL_PRICE, *_NEW_PRICES), k=2)], 4)
+    seen = prices[1:] if is_unanswered_read else prices[:2]  # always two, to be equally hard
+    read = rng.sample([*seen, *rng.choices((INITIAL_PRICE, *seen), k=2)], 4)
     gets = sorted((it for it in calls if it.operation == "get"), key=lambda call: call.began)
     arrangements = dict.fromkeys((read[0], *rest) for rest in permutations(read[1:]))
     return [
-        [replace(it, price=prices[gets.index(it)]) if it in gets else it for it in calls]
-        for prices in arrangements
+        [replace(it, price=results[gets.index(it)]) if it in gets else it for it in calls]
+        for results in arrangements
     ]
 
 
 def _explain_valid(calls: _Calls) -> _Key | None:
+    *answered, unanswered = calls
+    # An order may also end with the put that has no reply, which the search then omits.
     orders = list(iter_linearizations(calls))
-    by_request = tuple(sorted(calls, key=lambda call: call.began))
-    by_reply = tuple(sorted(calls, key=lambda call: call.ended))
-    if not 0 < len(orders) <= _MAX_ORDERS or by_request in orders or by_reply in orders:
+    shortest = [order for order in orders if len(order) == min(map(len, orders))]
+    if not orders or len(orders) > _MAX_ORDERS:
+        return None
+    by_request = tuple(sorted(shortest[0], key=lambda call: call.began))
+    by_reply = tuple(sorted(shortest[0], key=lambda call: call.ended))
+    at_once = replace(unanswered, ended=unanswered.began + 0.5)
+    if by_request in orders or by_reply in orders or linearize([*answered, at_once]):
         return None
     explanation = (
         f"Each get returns the price of the latest put before it, or {INITIAL_PRICE} if there is "
-        "none, and operations that don't overlap keep their order. No other order is valid."
+        "none, and operations that don't overlap keep their order. "
     )
+    if unanswered not in shortest[0]:
+        longer = [it for it in orders if unanswered in it] + [(*it, unanswered) for it in shortest]
+        explanation += (
+            f"No get returns {unanswered.price}, so {unanswered.name} may never have taken effect. "
+            f"With {unanswered.name}, accept {join_words(sorted(map(_spell, longer)), 'or')}. "
+        )
     mistake = (
         f"Ordering the operations by their requests ({_spell(by_request)}) or replies, and "
         "answering no. An operation can take effect anywhere within its bar."
     )
-    return f"Yes: {' or '.join(map(_spell, orders))}", explanation, mistake
+    answer = f"Yes: {join_words(map(_spell, shortest), 'or')}"
+    return answer, f"{explanation}No other order is valid.", mistake
 
 
-def _explain_invalid(calls: _Calls, returns_to_initial: bool) -> _Key | None:
+def _explain_invalid(calls: _Calls, level: str) -> _Key | None:
     """Explain a history with one contradiction, in which each get is possible by itself."""
     puts = [call for call in calls if call.operation == "put"]
     gets = [call for call in calls if call.operation == "get"]
@@ -110,7 +121,7 @@ def _explain_invalid(calls: _Calls, returns_to_initial: bool) -> _Key | None:
         if (a.price, b.price) == (d.price, c.price) and INITIAL_PRICE not in (a.price, b.price)
     ]
     contradictions = to_initial + back_and_forth
-    if len(contradictions) != 1 or bool(to_initial) != returns_to_initial:
+    if len(contradictions) != 1 or bool(to_initial) != (level == _FIRST_PRICE):
         return None
     evidence = ". ".join(
         f"{a.name} ({a.operation} {a.price}) ends before {b.name} ({b.operation} {b.price}) "
@@ -133,3 +144,6 @@ def _explain_invalid(calls: _Calls, returns_to_initial: bool) -> _Key | None:
 
 def _spell(order: _Calls) -> str:
     return "".join(call.name for call in order)
+
+
+KIND = Kind(_search, (_TWO_ORDERS,), max_attempts=100_000, practice_levels=(_FIRST_PRICE,))

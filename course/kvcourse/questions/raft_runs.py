@@ -10,27 +10,18 @@ from kvcore.structs import FrozenStruct
 from kvcore.verify.raft_harness import RaftHarness
 
 NAMES = ("n1", "n2", "n3", "n4", "n5")
-# After this many terms, a search accepts a more common type of answer, which bounds its time.
-MAX_STRICT_TERMS = 500
 _MAX_ENTRIES = 9
 
 Logs: TypeAlias = Mapping[str, tuple[int, ...]]  # by server, the terms of its entries
 LogEnds: TypeAlias = Mapping[str, tuple[int, int]]  # by server, its last entry's term and index
 
 
-class LeaderView(FrozenStruct):
-    """A leader's match indexes, in the order of `NAMES`, and its commit index."""
-
-    matches: tuple[int, ...]
-    commit: int
-
-
 class TermEnd(FrozenStruct):
-    """A group just before its leader crashes, and the leader's views since it was elected."""
+    """A group just before its leader crashes."""
 
     leader: str
     logs: Logs
-    views: tuple[LeaderView, ...]
+    commit: int  # the leader's
 
 
 def read_ends(logs: Logs) -> LogEnds:
@@ -68,31 +59,23 @@ def iter_term_ends(rng: Random) -> Iterator[TermEnd]:
                 group.put(leader, "x")
             if is_healthy:
                 group.deliver_all()
-            views = tuple(dict.fromkeys(_deliver_some(group, leader, rng)))
+            _deliver_some(group, leader, rng)
             logs = {name: tuple(it.term for it in group.state(name).log.entries) for name in NAMES}
-            yield TermEnd(leader, logs, views)
+            yield TermEnd(leader, logs, group[leader].commit)
             is_healthy = False
             group.drop()
             group.crash(leader)
             group.restart(leader)
 
 
-def _deliver_some(group: RaftHarness, leader: str, rng: Random) -> Iterator[LeaderView]:
-    """Let a few followers receive a few messages, and yield the leader's view as they reply."""
-    yield _read_view(group, leader)
+def _deliver_some(group: RaftHarness, leader: str, rng: Random) -> None:
+    """Let a few followers receive a few messages."""
     # Never all four, because the Raft paper also lets a leader commit what every server has.
     followers = rng.sample([name for name in NAMES if name != leader], rng.choice((0, 0, 1, 2, 3)))
     for follower in rng.choices(followers, k=rng.randint(2, 5) * len(followers)):
         if group.pending(leader, follower):
             group.deliver(leader, follower)
             group.deliver(follower, leader)
-            yield _read_view(group, leader)
     for follower in followers:
         if group.pending(leader, follower) and rng.random() < 0.7:
             group.deliver(leader, follower)  # its reply is lost
-
-
-def _read_view(group: RaftHarness, leader: str) -> LeaderView:
-    matches = {peer.name: peer.match for peer in group[leader].followers}
-    matches[leader] = group.state(leader).last_index
-    return LeaderView(tuple(matches[name] for name in NAMES), group[leader].commit)
