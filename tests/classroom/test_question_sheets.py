@@ -10,7 +10,7 @@ import pytest
 
 from kvcore.cli.app import app
 from kvcore.lesson_copies import HANDOUT_MARKER
-from kvcore.lessons import COURSE, KEY_PREFIX, match_files
+from kvcore.lessons import COURSE, KEY_PREFIX, QUESTION_MODULES, match_files
 from tests.support.require import ROOT
 
 
@@ -27,15 +27,24 @@ def list_pictures(page):
     return re.findall('<img alt="([^"]+)" src="data:', page)
 
 
+def list_papers(page):
+    return re.findall("<article.*?>(.*?)</article>", page, re.DOTALL)
+
+
 def test_only_keys_have_answers_and_the_seed_which_repeats_them(tmp_path, capsys):
     assert write(tmp_path / "exam", "--per-lesson", "2") == 0
     pages = read(tmp_path / "exam")
-    keys, sheets = list(pages.values())[:2], [pages["sheet-1.html"], pages["sheet-2.html"]]
+    keys = [pages[f"keys/{KEY_PREFIX}{version}.html"] for version in (1, 2)]
+    sheets = [pages[f"sheet-{version}.html"] for version in (1, 2)]
     command = re.sub("</?code>", "", re.search("<code>.*</code>", keys[0])[0]).split()
     assert re.fullmatch("[0-9a-f]{32}", command[-1])
-    assert command[-1] not in "".join([*sheets, *pages, *capsys.readouterr()])
+    assert command[-1] not in "".join(
+        [*sheets, pages["all-sheets.html"], *pages, *capsys.readouterr()]
+    )
     assert [page.count("Likely mistake") for page in keys + sheets] == [2, 2, 0, 0]
     assert list(map(list_pictures, keys)) == list(map(list_pictures, sheets))
+    assert list_papers(pages["all-sheets.html"]) == list_papers("".join(sheets))
+    assert list_papers(pages[f"keys/{KEY_PREFIX}all.html"]) == list_papers("".join(keys))
     assert list_pictures(sheets[0]) != list_pictures(sheets[1])
     assert not re.search(r"https?:|<script|<link|url\(", "".join(pages.values()))
 
@@ -43,6 +52,22 @@ def test_only_keys_have_answers_and_the_seed_which_repeats_them(tmp_path, capsys
     assert read(tmp_path / "again") == pages
     assert write(tmp_path / "other", "--per-lesson", "2") == 0
     assert read(tmp_path / "other")["sheet-1.html"] != sheets[0]
+
+
+def test_every_file_has_the_title_as_text_and_the_points(tmp_path):
+    assert write(tmp_path, "--lesson", "02", "--title", 'Prüfung\n"A" </style>\\') == 0
+    for name, page in read(tmp_path).items():
+        assert page.count("</style><") == page.count("</style>")
+        for paper in list_papers(page):
+            assert re.match(r"<h1>(Key: )?Prüfung &quot;A&quot; &lt;/style&gt;\\, version", paper)
+            assert "Total: 8 points" in paper
+            assert re.findall(r"\[(\d)\spoints]", paper) == ["2", "2", "4"] * (1 + ("key" in name))
+        assert r"Prüfung \22 A\22  \3c \2f style\3e \5c , version" in page  # in the footer
+
+
+def test_help_names_the_lessons(capsys):
+    assert app(["questions", "--help"]) == 0
+    assert re.findall(r"\b\d\d\b(?=[,.])", capsys.readouterr().out) == list(QUESTION_MODULES)
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no modes")
@@ -74,7 +99,7 @@ def test_keys_that_are_moved_into_the_course_stay_out_of_handouts_and_images(tmp
     assert write(tmp_path / "exam") == 0
     shutil.move(tmp_path / "exam", tmp_path / "course" / "quiz")
     listed = [path.name for path in match_files(tmp_path / "course", "quiz")]
-    assert listed == ["sheet-1.html", "sheet-2.html"]
+    assert listed == ["all-sheets.html", "sheet-1.html", "sheet-2.html"]
     assert (ROOT / ".dockerignore").read_text("utf-8").endswith(f"\n**/{KEY_PREFIX}*\n")
     assert f"\n{KEY_PREFIX}*\n" in (ROOT / ".gitignore").read_text("utf-8")
 
@@ -100,7 +125,9 @@ def test_failed_write_leaves_the_folder_ready_for_another_try(tmp_path, monkeypa
 @pytest.mark.parametrize(
     ("option", "message"),
     [
-        ("--lesson=06", "Choose one of 04, 05, 07"),
+        ("--lesson=99", f"Choose one of {', '.join(QUESTION_MODULES)}."),
+        ("--title= ", "A title has 1 to 100"),
+        (f"--title={'x' * 101}", "A title has 1 to 100"),
         ("--seed=", "A seed has 1 to 100"),
         ("--seed=<b>", "A seed has 1 to 100"),
         ("--versions=101", "Invalid value for"),

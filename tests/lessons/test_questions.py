@@ -1,152 +1,80 @@
-"""The keys of generated questions are right, and can't be guessed.
-
-Each test reads only what a student sees, and finds the answer by another route than the generator.
-"""
+"""Generated questions are repeatable and equally hard, and can't be answered by guessing."""
 
 import re
 from collections import Counter
 from functools import cache
-from itertools import permutations
-from statistics import mean
+from statistics import median_low
 
 import pytest
+from msgspec.structs import replace
 
-from kvcore.raft.entry import Entry, EntryKind, HardState
-from kvcore.verify.harness_server import DiskImage
-from kvcore.verify.linearizability import check_linearizability
-from kvcore.verify.raft_harness import RaftHarness
-from kvcourse.questions import practice
-from kvcourse.questions.generator import LESSONS, generate_question
-from kvcourse.questions.question import join_words
+from kvcore.lessons import QUESTION_MODULES, lessons, number
+from kvcore.viz.figure import Picture
+from kvcourse.questions import commits, partition_runs, practice
+from kvcourse.questions.generator import generate_exam_question, generate_question, load_kind
+from kvcourse.questions.question import NoQuestionError
 from tests.support.diagram_geometry import find_collisions, texts
-from tests.support.histories import parse_history
+from tests.support.questions import (
+    each_count,
+    generate,
+    read_calls,
+    read_leader,
+    read_logs,
+    read_numbers,
+    read_servers,
+    read_steps,
+)
 
 pytestmark = pytest.mark.xdist_group("questions")  # one process generates them for all tests
-each_count = pytest.mark.parametrize("count", [3, pytest.param(200, marks=pytest.mark.repeat)])
+each_lesson = pytest.mark.parametrize("lesson", QUESTION_MODULES)
 
 
 @cache
-def generate(lesson, count):
-    return [generate_question(lesson, seed) for seed in range(count)]
+def generate_versions(lesson, position=0, count=200):
+    return [generate_exam_question(lesson, "exam", version, position) for version in range(count)]
 
 
-def read_numbers(text):
-    return list(map(int, re.findall(r"\d+", text)))
+def iter_levels(lesson, count=200):
+    """Yield an exam's versions of one question, for each level."""
+    for position, _ in enumerate(load_kind(lesson).levels):
+        yield generate_versions(lesson, position, count)
 
 
-def read_servers(text):
-    return re.findall(r"n\d", text)
+def describe_difficulty(question):
+    """Return the features that must be the same in all versions."""
+    if question.title == "Leader election":
+        return len(read_servers(question.parts[1].answer))
+    if question.title == "Commit":
+        logs, leader = read_logs(question), read_leader(question)[0]
+        shared = [sum(map(int.__eq__, log, logs[leader])) for log in logs.values()]
+        return read_numbers(question.parts[1].answer)[0] <= median_low(shared)  # Figure 8
+    if question.title == "Linearizability":
+        assert "return to" not in question.parts[0].explanation
+        read = {price for kind, price, *_ in read_calls(question).values() if kind == "get"}
+        return len(read_calls(question)), len(read - {10})
+    steps = " ".join(read_steps(question).values())
+    return tuple(sorted(re.findall("put|get|update|create|delete|purge|times out|Msg-Id", steps)))
 
 
-def read_logs(question):
-    return {label[:2]: read_numbers(terms) for label, terms in question.picture.table.rows}
+@pytest.mark.parametrize(
+    "count", [pytest.param(4, marks=pytest.mark.slow), pytest.param(200, marks=pytest.mark.repeat)]
+)
+@each_lesson
+def test_versions_differ_but_are_equally_hard(lesson, count):
+    for versions in iter_levels(lesson, count):
+        (difficulty,) = set(map(describe_difficulty, versions))
+        assert difficulty
+        assert len({tuple(part.points for part in it.parts) for it in versions}) == 1
+        assert len({it.format_text() for it in versions}) > 0.9 * count
 
 
-def campaign(logs, candidate):
-    """Start real servers with these logs, let one campaign, and deliver every message."""
-    group = RaftHarness(logs, check_invariants=False, trace_messages=False)
-    members = group.state(candidate).log.entries[0]
-    hard = HardState(max(map(max, logs.values())))
-    for name, terms in logs.items():
-        rest = [Entry(index, term, EntryKind.NOOP, b"") for index, term in enumerate(terms[1:], 2)]
-        group.servers[name].synced = DiskImage(hard, (members, *rest))
-        group.restart(name)
-    group.expire_leases()
-    group.start_election(candidate)
-    group.deliver_all()
-    return group
-
-
-@each_count
-def test_election_keys_match_real_elections(count):
-    for question in generate("04", count):
-        logs, (candidate,) = read_logs(question), read_servers(question.parts[0].prompt)
-        groups = {name: campaign(logs, name) for name in logs}
-        voters = [it for it in logs if groups[candidate].state(it).hard.voted_for == candidate]
-        winners = [name for name in logs if groups[name].is_leader(name)]
-        assert [read_servers(part.answer) for part in question.parts] == [voters, winners]
-
-        right = question.format_answers()
-        by_length = {name: (len(terms), terms[-1]) for name, terms in logs.items()}
-        assert right != answer_by_rank(by_length, candidate)
-        assert answer_by_rank(by_length, candidate) in question.mistake
-        assert right != answer_by_rank({name: len(logs[name]) for name in logs}, candidate)
-        by_term = answer_by_rank({name: logs[name][-1] for name in logs}, candidate)
-        assert len(winners) > 3 or (by_term != right and by_term in question.mistake)
-
-
-def answer_by_rank(ranks, candidate):
-    voters = [name for name in ranks if ranks[name] <= ranks[candidate]]
-    winners = [name for name in ranks if ranks[name] >= sorted(ranks.values())[2]]
-    return f"(a) {join_words(voters)}; (b) {join_words(winners)}"
-
-
-def read_leader(question):
-    """Return the leader's name, its term and its commit index when it was elected."""
-    leader, term, commit = re.search(
-        r"(n\d) leads term (\d+).* was (\d)", question.setting
-    ).groups()
-    return leader, int(term), int(commit)
-
-
-@each_count
-def test_commit_keys_match_figure_2_and_real_overwrites(count):
-    for question in generate("05", count):
-        logs, (leader, term, old) = read_logs(question), read_leader(question)
-        commits, wrong = [], []
-        for matches in map(read_numbers, re.findall(r"\(.*?\)", question.parts[0].prompt)):
-            confirmed = [n for n in range(old + 1, 10) if sum(it >= n for it in matches) >= 3]
-            commits.append(max([old, *(n for n in confirmed if logs[leader][n - 1] == term)]))
-            wrong.append(max(confirmed))
-        groups = [campaign(logs, name) for name in logs]
-        lost = sorted({entry.index for group in groups for entry in group.truncated[leader]})
-        assert [read_numbers(part.answer) for part in question.parts] == [commits, lost]
-        assert all(index > commits[-1] for index in lost)
-        assert read_numbers(question.mistake)[:3] == wrong != commits
-
-
-def read_calls(question):
-    """Return the kind, price, start and end of each call by its letter. No end is 99."""
-    return {
-        call[0]: (call[3:6], *read_numbers(f"{call} {start} {end} 99")[:3])
-        for _, call, start, end in question.picture.table.rows
-    }
-
-
-def is_linearizable(calls):
-    lines = ["shop 0-0 put k 10 → 0"]
-    for name, (kind, price, start, end) in calls.items():
-        call = (
-            f"get k → 0 {price}" if kind == "get" else f"put k {price} → {'?' if end == 99 else 0}"
-        )
-        lines.append(f"{name} {start}-{end} {call}")
-    return check_linearizability(parse_history("\n".join(lines))).result == "valid"
-
-
-def is_valid_order(order):
-    price, now = 10, 0
-    for kind, value, start, end in order:
-        now = max(now, start)
-        if now > end or (kind == "get" and value != price):
-            return False
-        price = value
-    return True
-
-
-@each_count
-def test_history_keys_match_the_checker_and_list_every_order(count):
-    for question in generate("07", count):
-        calls, (part,) = read_calls(question), question.parts
-        orders = {"".join(it) for it in permutations(calls) if is_valid_order(map(calls.get, it))}
-        assert set(re.findall("[A-F]{6}", part.answer)) == orders
-        assert part.answer.startswith("Yes") == is_linearizable(calls) == bool(orders)
-        if orders:
-            assert re.search("[A-F]{6}", question.mistake)[0] not in orders
-            continue
-        puts = {name: call for name, call in calls.items() if call[0] == "put"}
-        named = {name: calls[name] for name in re.findall(r"\b[A-F]\b", part.explanation)}
-        assert not is_linearizable(puts | named)
-        assert all(is_linearizable(puts | {name: call}) for name, call in calls.items())
+def test_exams_draw_their_levels_and_use_each_before_repeating_one():
+    first, second = (
+        [describe_difficulty(generate_exam_question("02", it, 1, position)) for it in "abcd"]
+        for position in (0, 1)
+    )
+    assert len(set(first)) == 2
+    assert all(map(tuple.__ne__, first, second))
 
 
 def measure_best_guess(answers):
@@ -154,91 +82,160 @@ def measure_best_guess(answers):
 
 
 @pytest.mark.repeat
-def test_no_fixed_answer_wins_an_election_question():
-    questions = generate("04", 200)
-    # Chance is 1 in 16 sets that contain the candidate, and 1 in 16 majorities. The best of
-    # 16 answers in a sample of this size often reaches 1.6 times that by luck alone.
+@each_lesson
+def test_no_fixed_answer_wins_a_part(lesson):
+    for versions in iter_levels(lesson):
+        for parts in zip(*(it.parts for it in versions), strict=True):
+            assert measure_best_guess([it.answer.partition(":")[0] for it in parts]) < 0.6
+
+
+@pytest.mark.repeat
+@pytest.mark.parametrize(
+    ("lesson", "part", "items", "limit"),
+    [("02", 1, 2, 0.6), ("03", 0, 4, 0.6), ("05", 0, 3, 0.6), ("06", 1, 3, 0.7)],
+)
+def test_no_fixed_answer_wins_an_item_of_a_part(lesson, part, items, limit):
+    for versions in iter_levels(lesson):
+        rows = [it.parts[part].answer.split(", ")[:items] for it in versions]
+        assert max(map(measure_best_guess, zip(*rows, strict=True))) < limit
+
+
+@pytest.mark.repeat
+def test_no_fixed_set_wins_an_election_question():
+    questions = generate_versions("04")
+    # Chance is 1 in 16 sets that contain the candidate, and 1 in 10 sets of three. The best
+    # answer in a sample of this size often reaches 1.6 times that by luck alone.
     others = [
         tuple(name in voters.answer for name in read_logs(question) if name not in voters.prompt)
         for question in questions
         for voters in question.parts[:1]
     ]
     assert measure_best_guess(others) < 2.2 / 16
-    assert measure_best_guess([question.parts[1].answer for question in questions]) < 2.2 / 16
+    assert measure_best_guess([question.parts[1].answer for question in questions]) < 2.2 / 10
+
+
+@each_count
+def test_copying_does_not_answer_a_commit_question(count):
+    rows = []
+    for question in generate("05", count):
+        leader, _, old = read_leader(question)
+        last = len(read_logs(question)[leader])
+        cases, lost = (read_numbers(part.answer) for part in question.parts)
+        assert len(set(cases)) > 1
+        rows.append(
+            [*(it == old for it in cases), *(it == last for it in cases), lost[0] == old + 1]
+        )
+    assert count < 100 or max(map(sum, zip(*rows, strict=True))) < 0.55 * count
 
 
 @pytest.mark.repeat
-def test_no_fixed_answer_wins_a_commit_question():
-    stays, rows, chances = [], [], []
-    for question in generate("05", 200):
-        leader, _, old = read_leader(question)
-        last = len(read_logs(question)[leader])
-        commits, lost = (read_numbers(part.answer) for part in question.parts)
-        stays.append(commits.count(old))
-        rows.append((tuple(commits), tuple(lost), len(lost)))  # such as "none" or "the last entry"
-        chances.append(1 / (last - old + 1))
-    assert measure_best_guess(stays) < 1.3 / 3
-    for answers in zip(*rows, strict=True):
-        assert measure_best_guess(answers) < 2 * mean(chances)
+@pytest.mark.parametrize(("lesson", "words"), [("03", "arrives, and is stored"), ("06", "becomes")])
+def test_a_write_that_timed_out_is_stored_half_the_time(lesson, words):
+    for versions in iter_levels(lesson):
+        if " out" in versions[0].format_text():
+            assert 0.4 < sum(words in it.format_key_html() for it in versions) / len(versions) < 0.6
+
+
+def is_unanswered_put_read(calls):
+    (price,) = [price for _, price, _, end in calls if end == 99]
+    return any(call[:2] == ("get", price) for call in calls)
+
+
+@pytest.mark.repeat
+def test_a_put_without_a_reply_takes_effect_half_the_time():
+    reads = [is_unanswered_put_read(read_calls(it).values()) for it in generate_versions("07")]
+    assert measure_best_guess(reads) < 0.6
 
 
 @pytest.mark.repeat
 @pytest.mark.parametrize(
     "clue",
     [
-        lambda _: None,
-        lambda calls: any(end == 99 for *_, end in calls),
+        is_unanswered_put_read,
         lambda calls: sum(price == 10 for _, price, *_ in calls),
         lambda calls: min((start, price) for kind, price, start, _ in calls if kind == "get")[1],
     ],
-    ids=["nothing", "a put without a reply", "reads of the first price", "the first get"],
+    ids=["a put without a reply", "reads of the first price", "the first get"],
 )
-def test_no_fixed_answer_wins_a_history_question(clue):
+def test_no_clue_answers_a_history_question(clue):
     rows = [
-        (clue(read_calls(it).values()), it.parts[0].answer == "No") for it in generate("07", 200)
+        (clue(read_calls(it).values()), it.parts[0].answer == "No")
+        for it in generate_versions("07")
     ]
     counts = Counter(rows)
     assert sum(max(counts[it, True], counts[it, False]) for it in dict(rows)) < 0.62 * len(rows)
 
 
 @each_count
-@pytest.mark.parametrize("lesson", LESSONS)
+@each_lesson
+def test_no_likely_mistake_is_right(lesson, count):
+    for question in generate(lesson, count):
+        assert not any(f" gives {part.answer}." in part.mistake for part in question.parts)
+
+
+@each_count
+@each_lesson
 def test_pictures_are_legible_and_mark_no_answer(lesson, count):
     for question in generate(lesson, count):
-        picture = question.picture
-        assert find_collisions(picture.svg) == []
-        shown = " ".join([*texts(picture), picture.text()])
-        assert not re.search("committed|missing|conflict|lineariz|order|more|×|●", shown)
-        if lesson != "07":
-            drawn = [int(text[1:]) for text in texts(picture) if re.fullmatch(r"t\d+", text)]
-            assert drawn == [term for terms in read_logs(question).values() for term in terms]
+        picture = question.figure
+        assert not re.search("committed|missing|conflict|lineariz|order|more|×|●", picture.text())
+        if isinstance(picture, Picture):
+            assert find_collisions(picture.svg) == []
+            drawn = " ".join(texts(picture))
+            assert not re.search("committed|missing|conflict|lineariz|order|more|×|●", drawn)
+            if terms := re.findall(r"\bt(\d+)", drawn):
+                logs = read_logs(question).values()
+                assert list(map(int, terms)) == [term for log in logs for term in log]
 
 
-@pytest.mark.parametrize(
-    ("lesson", "answers"),
-    [
-        ("04", "(a) n2, n3 and n4; (b) n1, n2, n4 and n5"),
-        ("05", "(a) 5, 5, 5; (b) 6, 7, 8 and 9"),
-        ("07", "Yes: ACEBDF"),
-    ],
-)
-def test_seed_gives_the_same_question_on_every_system(lesson, answers):
-    assert generate_question(lesson, "fixed").format_answers() == answers
+FIXED_ANSWERS = {
+    "02": "(a) 1, 5, 7, 8, 9; (b) not found, 92",
+    "03": "(a) 2, rejected, rejected, 5; (b) 405 at revision 5",
+    "04": "(a) n1, n2, n4 and n5; (b) n1, n3, n4 and n5",
+    "05": "(a) 1, 1, 8; (b) 3, 4, 5, 6, 7, 8 and 9",
+    "06": "(a) 10; (b) 2, 3, rejected, and the history 10, 22, 11",
+    "07": "No",
+}
+
+
+@each_lesson
+def test_seed_gives_the_same_question_on_every_system(lesson):
+    assert generate(lesson, 1)[0].format_answers() == FIXED_ANSWERS[lesson]
+
+
+def test_search_stops_if_a_rule_has_changed(monkeypatch):
+    monkeypatch.setattr(commits, "advance_commit", lambda matches, *_: median_low(matches))
+    monkeypatch.setattr(commits, "KIND", replace(commits.KIND, max_attempts=100))
+    with pytest.raises(NoQuestionError, match=r"no question on lesson 05 .* in 100 attempts"):
+        generate_question("05", 0)
+
+
+def test_run_stops_if_the_servers_never_settle(monkeypatch):
+    monkeypatch.setattr(partition_runs, "QUORUM", 1)  # so it waits for a minority's leader
+    monkeypatch.setattr(partition_runs, "_MAX_POLLS", 5)
+    with pytest.raises(NoQuestionError, match="don't agree on a leader and a log"):
+        generate_question("06", 0)
 
 
 def test_practice_folds_its_key_and_can_repeat_a_question(monkeypatch):
     shown = []
     monkeypatch.setattr("IPython.display.display", lambda bundle, raw: shown.append(bundle))
     for _ in range(3):
-        practice("07")
+        practice("02")
     assert len({bundle["text/plain"] for bundle in shown}) > 1
     visible, _, folded = shown[0]["text/html"].rpartition("<details>")
     assert "Likely mistake" in folded
     assert "Likely mistake" not in visible + shown[0]["text/plain"]
-    practice(7, seed=int(re.search(r"seed=(\d+)", folded)[1]))
+    practice(2, seed=int(re.search(r"seed=(\d+)", folded)[1]))
     assert shown[-1] == shown[0]
 
 
 def test_practice_names_the_lessons_that_have_questions():
-    with pytest.raises(ValueError, match="Choose one of 04, 05, 07"):
-        practice("06")
+    with pytest.raises(ValueError, match=f"Choose one of {', '.join(QUESTION_MODULES)}"):
+        practice("99")
+
+
+@pytest.mark.parametrize("path", lessons(), ids=number)
+def test_lessons_with_questions_offer_practice(path):
+    offers = f'practice(\\"{number(path)}\\")' in path.read_text("utf-8")
+    assert offers == (number(path) in QUESTION_MODULES), f"Add or remove `practice` in {path}."

@@ -20,12 +20,10 @@ from tests.support.seeds import sample_notebooks
 SEED = re.compile(r"(Cluster\.\w+\([^#\n]*\bseed=)\d+(?!.*#.*\bseed\b)")
 
 # The cells whose second run prints something else, of which the text below them is still true.
+# `practice` always shows a new question.
 HARMLESS_CHANGES = {
     "02": {"entries", "limit"},  # higher revisions
-    "04": {"practice"},  # a new question, as in 05 and 07
-    "05": {"practice"},
     "06": {"again"},  # one more put by each client
-    "07": {"practice"},
     "08": {"purge"},  # the tombstone has a higher revision
     "11": {"player"},  # one more put
     "12": {"refill"},  # higher revisions
@@ -61,7 +59,7 @@ def test_the_text_holds_with_another_seed_and_every_cell_run_twice(path):
 
     pairs = zip(cells[::2], cells[1::2], strict=True)
     changed = {first.id for first, second in pairs if text(first) != text(second)}
-    assert changed <= HARMLESS_CHANGES.get(number(path), set())
+    assert changed - {"practice"} <= HARMLESS_CHANGES.get(number(path), set())
 
 
 @pytest.mark.soak
