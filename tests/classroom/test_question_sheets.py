@@ -41,7 +41,7 @@ def test_only_keys_have_answers_and_the_seed_which_repeats_them(tmp_path, capsys
     assert command[-1] not in "".join(
         [*sheets, pages["all-sheets.html"], *pages, *capsys.readouterr()]
     )
-    assert [page.count("Likely mistake") for page in keys + sheets] == [2, 2, 0, 0]
+    assert [page.count("Likely mistake") for page in keys + sheets] == [4, 4, 0, 0]
     assert list(map(list_pictures, keys)) == list(map(list_pictures, sheets))
     assert list_papers(pages["all-sheets.html"]) == list_papers("".join(sheets))
     assert list_papers(pages[f"keys/{KEY_PREFIX}all.html"]) == list_papers("".join(keys))
@@ -61,7 +61,7 @@ def test_every_file_has_the_title_as_text_and_the_points(tmp_path):
         for paper in list_papers(page):
             assert re.match(r"<h1>(Key: )?Prüfung &quot;A&quot; &lt;/style&gt;\\, version", paper)
             assert "Total: 8 points" in paper
-            assert re.findall(r"\[(\d)\spoints]", paper) == ["2", "2", "4"] * (1 + ("key" in name))
+            assert re.findall(r"\[(\d)\spoints?]", paper) == list("2213") * (1 + ("key" in name))
         assert r"Prüfung \22 A\22  \3c \2f style\3e \5c , version" in page  # in the footer
 
 

@@ -73,7 +73,7 @@ async def answer_on_revisions(cluster, question, bucket):
     await kv.put("hits", b"%d" % read_numbers(question.setting)[0])
     entries, replies = {}, {}
     for letter, step in read_steps(question).items():
-        if step.endswith("times out"):
+        if step.endswith("timeout"):
             await cluster.pause("n1")
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(make_call(kv, step, entries), 0.2)
@@ -157,7 +157,7 @@ def test_commit_keys_match_figure_2_and_real_overwrites(count):
     for question in generate("05", count):
         logs, (leader, term, old) = read_logs(question), read_leader(question)
         commits, wrong = [], []
-        for matches in map(read_numbers, re.findall(r"\(.*?\)", question.parts[0].prompt)):
+        for matches in map(read_numbers, re.findall(r"Case \d:(.*)", question.parts[0].prompt)):
             confirmed = [n for n in range(old + 1, 10) if sum(it >= n for it in matches) >= 3]
             commits.append(max([old, *(n for n in confirmed if logs[leader][n - 1] == term)]))
             wrong.append(max(confirmed))
@@ -286,16 +286,16 @@ def is_valid_order(order):
 @each_count
 def test_history_keys_match_the_checker_and_list_every_order(count):
     for question in generate("07", count):
-        calls, (part,) = read_calls(question), question.parts
+        calls, (verdict, part) = read_calls(question), question.parts
         answered = [name for name, call in calls.items() if call[3] != 99]
         candidates = [*permutations(calls), *permutations(answered)]
         orders = {"".join(it) for it in candidates if is_valid_order(map(calls.get, it))}
         assert set(re.findall("[A-G]{6,}", f"{part.answer} {part.explanation}")) == orders
-        assert part.answer.startswith("Yes") == is_linearizable(calls) == bool(orders)
+        assert (verdict.answer == "Yes") == is_linearizable(calls) == bool(orders)
         if orders:
             assert re.search("[A-G]{6,}", part.mistake)[0] not in orders
             continue
         puts = {name: call for name, call in calls.items() if call[0] == "put"}
-        named = {name: calls[name] for name in re.findall(r"\b[A-G]\b", part.explanation)}
+        named = {name: calls[name] for name in re.findall(r"\b[A-G]\b", part.answer)}
         assert not is_linearizable(puts | named)
         assert all(is_linearizable(puts | {name: call}) for name, call in calls.items())

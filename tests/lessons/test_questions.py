@@ -13,6 +13,7 @@ from kvcore.viz.figure import Picture
 from kvcourse.questions import commits, partition_runs, practice
 from kvcourse.questions.generator import generate_exam_question, generate_question, load_kind
 from kvcourse.questions.question import NoQuestionError
+from kvcourse.questions.raft_runs import NAMES
 from tests.support.diagram_geometry import find_collisions, texts
 from tests.support.questions import (
     each_count,
@@ -49,11 +50,11 @@ def describe_difficulty(question):
         shared = [sum(map(int.__eq__, log, logs[leader])) for log in logs.values()]
         return read_numbers(question.parts[1].answer)[0] <= median_low(shared)  # Figure 8
     if question.title == "Linearizability":
-        assert "return to" not in question.parts[0].explanation
+        assert "return to" not in question.parts[1].explanation
         read = {price for kind, price, *_ in read_calls(question).values() if kind == "get"}
         return len(read_calls(question)), len(read - {10})
     steps = " ".join(read_steps(question).values())
-    return tuple(sorted(re.findall("put|get|update|create|delete|purge|times out|Msg-Id", steps)))
+    return tuple(sorted(re.findall("put|get|update|create|delete|purge|timeout|Msg-Id", steps)))
 
 
 @pytest.mark.parametrize(
@@ -86,7 +87,7 @@ def measure_best_guess(answers):
 def test_no_fixed_answer_wins_a_part(lesson):
     for versions in iter_levels(lesson):
         for parts in zip(*(it.parts for it in versions), strict=True):
-            assert measure_best_guess([it.answer.partition(":")[0] for it in parts]) < 0.6
+            assert measure_best_guess([it.answer for it in parts]) < 0.6
 
 
 @pytest.mark.repeat
@@ -102,16 +103,17 @@ def test_no_fixed_answer_wins_an_item_of_a_part(lesson, part, items, limit):
 
 @pytest.mark.repeat
 def test_no_fixed_set_wins_an_election_question():
-    questions = generate_versions("04")
-    # Chance is 1 in 16 sets that contain the candidate, and 1 in 10 sets of three. The best
-    # answer in a sample of this size often reaches 1.6 times that by luck alone.
-    others = [
-        tuple(name in voters.answer for name in read_logs(question) if name not in voters.prompt)
-        for question in questions
-        for voters in question.parts[:1]
-    ]
-    assert measure_best_guess(others) < 2.2 / 16
-    assert measure_best_guess([question.parts[1].answer for question in questions]) < 2.2 / 10
+    # Chance is 1 in 16 sets that contain the candidate, and 1 in 10 sets of three winners. With
+    # four winners there are fewer. A sample's best answer often reaches 1.6 times that by luck.
+    for questions in iter_levels("04"):
+        has_three = len(read_servers(questions[0].parts[1].answer)) == 3
+        others = [
+            tuple(name in voters.answer for name in NAMES if name not in voters.prompt)
+            for voters, _ in (question.parts for question in questions)
+        ]
+        winners = [question.parts[1].answer for question in questions]
+        assert measure_best_guess(others) < 2.2 / (16 if has_three else 10)
+        assert measure_best_guess(winners) < 2.2 / (10 if has_three else 5)
 
 
 @each_count
@@ -132,7 +134,7 @@ def test_copying_does_not_answer_a_commit_question(count):
 @pytest.mark.parametrize(("lesson", "words"), [("03", "arrives, and is stored"), ("06", "becomes")])
 def test_a_write_that_timed_out_is_stored_half_the_time(lesson, words):
     for versions in iter_levels(lesson):
-        if " out" in versions[0].format_text():
+        if re.search("times? out", versions[0].format_text()):
             assert 0.4 < sum(words in it.format_key_html() for it in versions) / len(versions) < 0.6
 
 
@@ -194,7 +196,7 @@ FIXED_ANSWERS = {
     "04": "(a) n1, n2, n4 and n5; (b) n1, n3, n4 and n5",
     "05": "(a) 1, 1, 8; (b) 3, 4, 5, 6, 7, 8 and 9",
     "06": "(a) 10; (b) 2, 3, rejected, and the history 10, 22, 11",
-    "07": "No",
+    "07": "(a) No; (b) C and D",
 }
 
 

@@ -38,6 +38,7 @@ def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
         is_suitable = (
             (safe < _count_on_majority(state)) == (level == _FIGURE_8)
             and (safe > state.commit) == is_more_safe
+            and any(_count_shared(state, name) < len(state.logs[name]) for name in NAMES)  # a rival
             and (cases := _draw_cases(state, stays, rng))
         )
         yield _write_question(state, cases) if is_suitable else None
@@ -84,10 +85,10 @@ def _count_safe(state: TermEnd) -> int:
 def _write_question(state: TermEnd, cases: Sequence[_Matches]) -> KeyedQuestion:
     leader, log = state.leader, state.logs[state.leader]
     confirmed = [median_low(case) for case in cases]
-    listed = join_words((str(it).replace(" ", "\N{NO-BREAK SPACE}") for it in cases), "or")
+    listed = "".join(f"Case {n}: {join_commas(case)}\n" for n, case in enumerate(cases, 1))
     commits = Part(
-        f"Suppose that {leader} goes on replicating, until its match indexes for n1 to n5 are "
-        f"{listed}. What is its commit index in each of these three separate cases?",
+        f"Suppose that {leader} goes on replicating. These are three separate cases of its later "
+        f"match indexes, for n1 to n5.\n{listed}What is its commit index in each case?",
         join_commas(_compute_commit(state, case) for case in cases),
         "The last entries that a majority has confirmed are "
         f"{join_words(f'{index} (t{log[index - 1]})' for index in confirmed)}. "
@@ -126,7 +127,7 @@ def _ask_about_overwriting(state: TermEnd) -> Part:
     if safe < copied:
         mistake = (
             f"Counting copies gives {join_words(range(copied + 1, len(log) + 1))}. "
-            f"Entry {safe + 1} is on a majority, but that doesn't make it safe."
+            f"A majority has the log up to index {copied}, but that doesn't make it safe."
         )
     else:
         uncommitted = join_words(range(state.commit + 1, len(log) + 1))

@@ -84,7 +84,7 @@ def _write_question(logs: Logs, candidate: str) -> KeyedQuestion:
                 points=2,
             ),
             Part(
-                "Which servers would win if they were the only candidate?",
+                "Which servers could win, each as the only candidate?",
                 join_words(list_winners(ends)),
                 f"A winner needs three votes, including its own: {votes}.",
                 mistake.format(join_words(list_winners(swapped))),
@@ -94,4 +94,4 @@ def _write_question(logs: Logs, candidate: str) -> KeyedQuestion:
     )
 
 
-KIND = Kind(_search, ("three winners",), max_attempts=20_000, practice_levels=("equal logs",))
+KIND = Kind(_search, tuple(_COUNTS), max_attempts=20_000)

@@ -22,7 +22,7 @@ _TWO_ORDERS, _FIRST_PRICE = "two conflicting orders", "a return to the first pri
 _MAX_ORDERS = 6  # the key lists them all
 
 _Calls: TypeAlias = Sequence[PriceCall]
-_Key: TypeAlias = tuple[str, str, str]  # the answer, its explanation and the likely mistake
+_Key: TypeAlias = tuple[str, str, str]  # a part's answer, explanation and likely mistake
 
 
 def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
@@ -32,22 +32,25 @@ def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
         # A valid and an invalid history share their bars, their prices and their first get, so
         # none of these is a clue.
         variants = _generate_variants(rng, is_unanswered_read)
-        valid = [(it, key) for it in variants if (key := _explain_valid(it))]
-        invalid = [(it, key) for it in variants if valid and (key := _explain_invalid(it, level))]
+        valid = [(it, keys) for it in variants if (keys := _explain_valid(it))]
+        invalid = [(it, keys) for it in variants if valid and (keys := _explain_invalid(it, level))]
         yield _write_question(*rng.choice(valid if is_valid else invalid)) if invalid else None
 
 
-def _write_question(calls: _Calls, key: _Key) -> KeyedQuestion:
+def _write_question(calls: _Calls, keys: tuple[_Key, _Key]) -> KeyedQuestion:
     prompt = (
-        "Is this history linearizable? If so, list the letters of the operations that took effect, "
-        "in a valid order. If not, explain why, and name the operations that contradict each other."
+        "If so, list the letters in a valid order, without any put that never took effect. If not, "
+        "name the operations that contradict each other, and explain why."
     )
     return KeyedQuestion(
         "Linearizability",
         f"Four clients share one price. It is {INITIAL_PRICE} at first, and only the three puts "
         "can change it. Each bar runs from request to reply. The dashed bar never got a reply.",
         plain_history(calls),
-        (Part(prompt, *key, points=4, lines=3),),
+        (
+            Part("Is this history linearizable?", *keys[0], points=1),
+            Part(prompt, *keys[1], points=3, lines=2),
+        ),
     )
 
 
@@ -77,7 +80,7 @@ def _generate_variants(rng: Random, is_unanswered_read: bool) -> list[_Calls]:
     ]
 
 
-def _explain_valid(calls: _Calls) -> _Key | None:
+def _explain_valid(calls: _Calls) -> tuple[_Key, _Key] | None:
     *answered, unanswered = calls
     # An order may also end with the put that has no reply, which the search then omits.
     orders = list(iter_linearizations(calls))
@@ -99,15 +102,19 @@ def _explain_valid(calls: _Calls) -> _Key | None:
             f"No get returns {unanswered.price}, so {unanswered.name} may never have taken effect. "
             f"With {unanswered.name}, accept {join_words(sorted(map(_spell, longer)), 'or')}. "
         )
-    mistake = (
-        f"Ordering the operations by their requests ({_spell(by_request)}) or replies, and "
-        "answering no. An operation can take effect anywhere within its bar."
+    verdict = (
+        "Yes",
+        "An operation can take effect anywhere within its bar.",
+        f"Assuming that {unanswered.name} takes effect as soon as it is sent gives no.",
     )
-    answer = f"Yes: {join_words(map(_spell, shortest), 'or')}"
-    return answer, f"{explanation}No other order is valid.", mistake
+    return verdict, (
+        join_words(map(_spell, shortest), "or"),
+        f"{explanation}No other order is valid.",
+        f"Ordering the operations by their requests gives {_spell(by_request)}.",
+    )
 
 
-def _explain_invalid(calls: _Calls, level: str) -> _Key | None:
+def _explain_invalid(calls: _Calls, level: str) -> tuple[_Key, _Key] | None:
     """Explain a history with one contradiction, in which each get is possible by itself."""
     puts = [call for call in calls if call.operation == "put"]
     gets = [call for call in calls if call.operation == "get"]
@@ -135,11 +142,16 @@ def _explain_invalid(calls: _Calls, level: str) -> _Key | None:
         f"{evidence}. But {cause}. Any argument that shows this conflict is right, even if it "
         "also names other operations."
     )
-    mistake = (
-        "Checking each get by itself against the puts, and answering yes. One order must explain "
-        "all gets together."
+    verdict = (
+        "No",
+        "One order must explain all gets together.",
+        "Checking each get by itself against the puts gives yes.",
     )
-    return "No", explanation, mistake
+    names = join_words(sorted({call.name for pair in contradictions[0] for call in pair}))
+    mistake = "Showing only one of the two orders. Each is possible by itself."
+    if to_initial:
+        mistake = f"Naming only the get of {INITIAL_PRICE}, which is possible by itself."
+    return verdict, (names, explanation, mistake)
 
 
 def _spell(order: _Calls) -> str:

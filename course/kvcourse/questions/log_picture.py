@@ -13,6 +13,7 @@ def draw_logs(logs: Logs, leader: str = "") -> Picture:
     canvas = Canvas()
     labels = {name: f"{name} (leader)" if name == leader else name for name in logs}
     lefts = [_LEFT + column * _COLUMN for column in range(max(map(len, logs.values())))]
+    in_use = sorted({term for terms in logs.values() for term in terms})  # tints repeat after a few
     box_width = _COLUMN - _GAP
     canvas.text(16, 16, "index")
     for index, x in enumerate(lefts, 1):
@@ -21,7 +22,7 @@ def draw_logs(logs: Logs, leader: str = "") -> Picture:
         y = _TOP + row * _ROW
         canvas.text(16, y + 18, labels[name], "bold")
         for x, term in zip(lefts, terms, strict=False):
-            canvas.rect(x, y, box_width, _ROW - _GAP, get_term_tint(term))
+            canvas.rect(x, y, box_width, _ROW - _GAP, get_term_tint(in_use.index(term) + 1))
             canvas.rect(x, y, box_width, _ROW - _GAP, "ink-edge")
             canvas.text(x + box_width / 2, y + 19, f"t{term}", "big", text_anchor="middle")
     bottom = _TOP + len(logs) * _ROW

@@ -116,7 +116,7 @@ def _predict_retries(story: Story, *, is_stored: bool) -> _Retries:
             history.append(write.value)
             replies.append(len(history))
             why = {
-                PUT: " again" * is_repeated,
+                PUT: f"{' again' * is_repeated}: it has neither an ID nor a condition",
                 PUT_WITH_ID: ": the stream has no message with its ID",
                 UPDATE: f": revision {last} is still the latest",
             }
@@ -200,7 +200,7 @@ def _ask_about_commit(story: Story, endings: dict[bool, Ending]) -> Part:
         join_words(sorted(it.value for it in endings.values()), "or"),
         f"In step A, {story.outside.client}'s request is forwarded into the partition, and lost. "
         f"{story.inside.client}'s {value} reaches the log of {' and of '.join(story.groups[0])}, "
-        f"uncommitted.{rivals} In step B, a leader needs three votes: {votes}. {conclusion}",
+        f"uncommitted.{rivals} To be elected in step B takes three votes: {votes}. {conclusion}",
         mistake,
         points=2,
     )
@@ -214,9 +214,9 @@ def _ask_about_retries(story: Story, ending: Ending) -> Part:
     )
     replies, history, _ = _predict_retries(story, is_stored=not is_stored)
     return Part(
-        f"Suppose that the majority of step B has only one leader, {ending.leader}. What do steps "
-        f"D, E and F return? For each, write a revision or “{REJECTED}”. Then list the values in "
-        "the history of tea, oldest first.",
+        f"Suppose that the leader of step B's majority is {ending.leader}, and never changes. What "
+        f"do steps D, E and F return? For each, write a revision or “{REJECTED}”. Then list the "
+        "values in the history of tea, oldest first.",
         f"{join_commas(ending.replies)}, and the history {join_commas(ending.history)}",
         f"Under {ending.leader}, {attempt} {fate}. "
         + " ".join(f"{step} {reason}." for step, reason in reasons),

@@ -45,8 +45,8 @@ class KeyedQuestion(FrozenStruct):
             figure = f'<div class="kv"><style>{format_html_rules()}</style>{figure}</div>'
         blank = '<div class="blank"></div>' * has_blanks
         prompts = "".join(
-            f"<p>{label}{escape(part.prompt)}{_format_points(part) * has_points}</p>"
-            f"{blank * part.lines}"
+            f"<p>{label}{'<br>'.join(escape(part.prompt).splitlines())}"
+            f"{_format_points(part) * has_points}</p>{blank * part.lines}"
             for label, part in self._label_parts()
         )
         return f"<p>{escape(self.setting)}</p>{figure}{prompts}"
@@ -72,8 +72,7 @@ class KeyedQuestion(FrozenStruct):
         return "\n".join((self.setting, self.figure.text(), *prompts))
 
     def _label_parts(self) -> Iterable[tuple[str, Part]]:
-        labels = [f"({it}) " for it in ascii_lowercase] if len(self.parts) > 1 else [""]
-        return zip(labels, self.parts, strict=False)
+        return zip(map("({}) ".format, ascii_lowercase), self.parts, strict=False)
 
 
 class Kind(FrozenStruct):
@@ -94,7 +93,7 @@ class Kind(FrozenStruct):
 
 
 def _format_points(part: Part) -> str:
-    return f" [{part.points}\N{NO-BREAK SPACE}points]"
+    return f" [{part.points}\N{NO-BREAK SPACE}point{'s' * (part.points != 1)}]"
 
 
 def tabulate_steps(columns: Iterable[str], rows: Iterable[Iterable[str]]) -> Table:

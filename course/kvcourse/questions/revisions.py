@@ -100,14 +100,16 @@ def _write_question(calls: Sequence[Call], mistakes: Sequence[Mistake]) -> Keyed
         by_part[1][0],
         points=2,
     )
-    pause = (
-        " The server is paused when one request arrives, so the client times out. No connection "
+    pause = "".join(
+        f" The server is paused during step {name}, so {call.client} times out. No connection "
         "closes, and the server resumes long before the next step."
+        for name, call in zip(STEP_NAMES, calls[1:], strict=False)
+        if call.times_out
     )
     return KeyedQuestion(
         "Compare-and-set",
         f"A new bucket on one server has had one write: hits={calls[0].value}, at revision 1. "
-        "Each step ends before the next begins." + pause * any(it.times_out for it in calls),
+        f"Each step ends before the next begins.{pause}",
         tabulate_steps(["client", "call"], [(it.client, _format_call(it)) for it in calls[1:]]),
         (replies, final),
     )
@@ -119,7 +121,7 @@ def _format_call(call: Call) -> str:
         return f"{entry} = get({call.key})"
     if call.op == "update":
         text = f"update({call.key}, {entry}.value + {call.value}, last={entry}.revision)"
-        return text + " times out" * call.times_out
+        return text + " → timeout" * call.times_out
     return f"{call.op}({call.key}, {f'{entry}.value' if call.is_relative else call.value})"
 
 
