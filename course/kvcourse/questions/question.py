@@ -10,6 +10,7 @@ from kvcore.viz.figure import Picture, Table
 from kvcore.viz.palette import format_html_rules
 
 STEP_NAMES = ascii_uppercase  # numbers would look like revisions
+_LEFT_ALIGNED = ".kv-steps :is(th,td){text-align:left!important}"  # overrides JupyterLab
 
 
 class NoQuestionError(RuntimeError):
@@ -42,7 +43,8 @@ class KeyedQuestion(FrozenStruct):
         """Return the question without its key."""
         figure = self.figure.html()
         if isinstance(self.figure, Table):
-            figure = f'<div class="kv"><style>{format_html_rules()}</style>{figure}</div>'
+            style = format_html_rules() + _LEFT_ALIGNED
+            figure = f'<div class="kv kv-steps"><style>{style}</style>{figure}</div>'
         blank = '<div class="blank"></div>' * has_blanks
         prompts = "".join(
             f"<p>{label}{'<br>'.join(escape(part.prompt).splitlines())}"
