@@ -221,7 +221,7 @@ async def retry_on_one_server(cluster, requests, first_attempts):
 
 @pytest.mark.parametrize(
     "count",
-    [1, pytest.param(6, marks=pytest.mark.slow), pytest.param(200, marks=pytest.mark.repeat)],
+    [1, pytest.param(10, marks=pytest.mark.slow), pytest.param(200, marks=pytest.mark.repeat)],
 )
 def test_partition_keys_match_every_election_and_real_retries(count):
     for question in generate("06", count):

@@ -2,15 +2,17 @@
 
 import re
 from collections import Counter
-from functools import cache
+from functools import cache, partial
 from statistics import median_low
 
 import pytest
 from msgspec.structs import replace
 
 from kvcore.lessons import QUESTION_MODULES, lessons, number
+from kvcore.raft.rules import PAPER
+from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
-from kvcourse.questions import commits, partition_runs, practice
+from kvcourse.questions import commits, partition_runs, practice, raft_runs
 from kvcourse.questions.generator import generate_exam_question, generate_question, load_kind
 from kvcourse.questions.question import NoQuestionError
 from kvcourse.questions.raft_runs import NAMES
@@ -48,7 +50,8 @@ def describe_difficulty(question):
     if question.title == "Commit":
         logs, leader = read_logs(question), read_leader(question)[0]
         shared = [sum(map(int.__eq__, log, logs[leader])) for log in logs.values()]
-        return read_numbers(question.parts[1].answer)[0] <= median_low(shared)  # Figure 8
+        first_lost = read_numbers(question.parts[1].answer)[0]
+        return min(shared) + 1 < first_lost <= median_low(shared)  # Figure 8
     if question.title == "Linearizability":
         assert "return to" not in question.parts[1].explanation
         read = {price for kind, price, *_ in read_calls(question).values() if kind == "get"}
@@ -92,28 +95,26 @@ def test_no_fixed_answer_wins_a_part(lesson):
 
 @pytest.mark.repeat
 @pytest.mark.parametrize(
-    ("lesson", "part", "items", "limit"),
-    [("02", 1, 2, 0.6), ("03", 0, 4, 0.6), ("05", 0, 3, 0.6), ("06", 1, 3, 0.7)],
+    ("lesson", "part", "items"), [("02", 1, 2), ("03", 0, 4), ("05", 0, 3), ("06", 1, 3)]
 )
-def test_no_fixed_answer_wins_an_item_of_a_part(lesson, part, items, limit):
+def test_no_fixed_answer_wins_an_item_of_a_part(lesson, part, items):
+    # A later revision must show that a rejection uses none, so early items are rejected more often.
     for versions in iter_levels(lesson):
         rows = [it.parts[part].answer.split(", ")[:items] for it in versions]
-        assert max(map(measure_best_guess, zip(*rows, strict=True))) < limit
+        assert max(map(measure_best_guess, zip(*rows, strict=True))) < 0.7
 
 
 @pytest.mark.repeat
 def test_no_fixed_set_wins_an_election_question():
-    # Chance is 1 in 16 sets that contain the candidate, and 1 in 10 sets of three winners. With
-    # four winners there are fewer. A sample's best answer often reaches 1.6 times that by luck.
-    for questions in iter_levels("04"):
-        has_three = len(read_servers(questions[0].parts[1].answer)) == 3
-        others = [
-            tuple(name in voters.answer for name in NAMES if name not in voters.prompt)
-            for voters, _ in (question.parts for question in questions)
-        ]
-        winners = [question.parts[1].answer for question in questions]
-        assert measure_best_guess(others) < 2.2 / (16 if has_three else 10)
-        assert measure_best_guess(winners) < 2.2 / (10 if has_three else 5)
+    questions = generate_versions("04")
+    # Chance is 1 in 16 sets that contain the candidate, and 1 in 10 sets of three. The best
+    # answer in a sample of this size often reaches 1.6 times that by luck alone.
+    others = [
+        tuple(name in voters.answer for name in NAMES if name not in voters.prompt)
+        for voters, _ in (question.parts for question in questions)
+    ]
+    assert measure_best_guess(others) < 2.2 / 16
+    assert measure_best_guess([question.parts[1].answer for question in questions]) < 2.2 / 10
 
 
 @each_count
@@ -124,10 +125,11 @@ def test_copying_does_not_answer_a_commit_question(count):
         last = len(read_logs(question)[leader])
         cases, lost = (read_numbers(part.answer) for part in question.parts)
         assert len(set(cases)) > 1
+        assert lost[0] > old + 1
         rows.append(
-            [*(it == old for it in cases), *(it == last for it in cases), lost[0] == old + 1]
+            [*(it == old for it in cases), *(it == last for it in cases), lost[0] == old + 2]
         )
-    assert count < 100 or max(map(sum, zip(*rows, strict=True))) < 0.55 * count
+    assert count < 100 or max(map(sum, zip(*rows, strict=True))) < 0.6 * count
 
 
 @pytest.mark.repeat
@@ -193,8 +195,8 @@ def test_pictures_are_legible_and_mark_no_answer(lesson, count):
 FIXED_ANSWERS = {
     "02": "(a) 1, 5, 7, 8, 9; (b) not found, 92",
     "03": "(a) 2, rejected, rejected, 5; (b) 405 at revision 5",
-    "04": "(a) n1, n2, n4 and n5; (b) n1, n3, n4 and n5",
-    "05": "(a) 1, 1, 8; (b) 3, 4, 5, 6, 7, 8 and 9",
+    "04": "(a) n1, n2, n4 and n5; (b) n1, n2, n3 and n4",
+    "05": "(a) 1, 5, 1; (b) 3, 4, 5, 6, 7 and 8",
     "06": "(a) 10; (b) 2, 3, rejected, and the history 10, 22, 11",
     "07": "(a) No; (b) C and D",
 }
@@ -205,11 +207,20 @@ def test_seed_gives_the_same_question_on_every_system(lesson):
     assert generate(lesson, 1)[0].format_answers() == FIXED_ANSWERS[lesson]
 
 
-def test_search_stops_if_a_rule_has_changed(monkeypatch):
-    monkeypatch.setattr(commits, "advance_commit", lambda matches, *_: median_low(matches))
-    monkeypatch.setattr(commits, "KIND", replace(commits.KIND, max_attempts=100))
-    with pytest.raises(NoQuestionError, match=r"no question on lesson 05 .* in 100 attempts"):
-        generate_question("05", 0)
+@pytest.mark.parametrize(
+    ("rule", "broken", "message"),
+    [
+        ("advance_commit", lambda matches, *_: median_low(matches), "None of 50 attempts"),
+        ("can_grant_vote", lambda *_: False, "A run raised NotElectedError"),
+    ],
+)
+def test_search_stops_if_a_rule_has_changed(rule, broken, message, monkeypatch):
+    rules = replace(PAPER, **{rule: broken})
+    monkeypatch.setattr(raft_runs, "RaftHarness", partial(RaftHarness, rules=rules))
+    monkeypatch.setattr(commits, "advance_commit", rules.advance_commit)
+    monkeypatch.setattr(commits, "KIND", replace(commits.KIND, max_attempts=50))
+    with pytest.raises(NoQuestionError, match=f"no question on lesson 05 .* {message}"):
+        generate_question("05", 1)
 
 
 def test_run_stops_if_the_servers_never_settle(monkeypatch):

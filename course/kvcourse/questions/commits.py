@@ -29,15 +29,14 @@ _Matches = tuple[int, ...]
 
 
 def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
-    """Yield questions in which ignoring the own-term rule gives a wrong answer."""
+    """Yield questions in which only the own-term rule answers (a), and only counting votes (b)."""
     stays = rng.choice((1, 1, 2))  # in how many cases the commit index does
-    # Without Figure 8, "all above the commit index" is the only mistake that (b) can expose.
-    is_more_safe = level == _SAFE_MAJORITY or rng.random() < 0.6
     for state in iter_term_ends(rng):
-        safe = _count_safe(state)
+        safe, on_all = _count_safe(state), min(_count_shared(state, name) for name in NAMES)
+        commit = state.commit + rng.choice((0, 0, 1))  # or mostly just one more entry is safe
         is_suitable = (
-            (safe < _count_on_majority(state)) == (level == _FIGURE_8)
-            and (safe > state.commit) == is_more_safe
+            max(commit, on_all) < safe < len(state.logs[state.leader])
+            and (safe < _count_on_majority(state)) == (level == _FIGURE_8)
             and any(_count_shared(state, name) < len(state.logs[name]) for name in NAMES)  # a rival
             and (cases := _draw_cases(state, stays, rng))
         )
@@ -112,18 +111,15 @@ def _ask_about_overwriting(state: TermEnd) -> Part:
     leader, log, ends = state.leader, state.logs[state.leader], read_ends(state.logs)
     safe, copied, winners = _count_safe(state), _count_on_majority(state), list_winners(ends)
     votes = join_words(f"{name} would get {len(list_voters(ends, name))}" for name in NAMES)
+    rival = next(name for name in winners if _count_shared(state, name) == safe)
+    terms = state.logs[rival][safe:]
+    held = f"an entry of term {terms[0]}" if terms else "no entry"
     explanation = (
         f"The next leader needs three votes: {votes}. So only {join_words(winners)} can win, and "
-        f"they all match the log of {leader} up to index {safe}."
+        f"they all match the log of {leader} up to index {safe}. {rival} can win with the votes of "
+        f"{join_words(list_voters(ends, rival))}. It has {held} at index {safe + 1}, so it would "
+        "replace everything from there on."
     )
-    if safe < len(log):
-        rival = next(name for name in winners if _count_shared(state, name) == safe)
-        terms = state.logs[rival][safe:]
-        held = f"an entry of term {terms[0]}" if terms else "no entry"
-        explanation += (
-            f" {rival} can win with the votes of {join_words(list_voters(ends, rival))}. It has "
-            f"{held} at index {safe + 1}, so it would replace everything from there on."
-        )
     if safe < copied:
         mistake = (
             f"Counting copies gives {join_words(range(copied + 1, len(log) + 1))}. "
@@ -135,7 +131,7 @@ def _ask_about_overwriting(state: TermEnd) -> Part:
     return Part(
         f"Suppose instead that {leader} restarts now, with the logs as in the picture, and that "
         f"any server may campaign. Which entries in the log of {leader} could the next leader "
-        "overwrite or truncate? Write all their indexes, or “none”.",
+        "overwrite or truncate? Write all their indexes.",
         join_words(range(safe + 1, len(log) + 1)),
         explanation,
         mistake,
@@ -143,4 +139,4 @@ def _ask_about_overwriting(state: TermEnd) -> Part:
     )
 
 
-KIND = Kind(_search, (_FIGURE_8,), max_attempts=20_000, practice_levels=(_SAFE_MAJORITY,))
+KIND = Kind(_search, (_FIGURE_8,), max_attempts=25_000, practice_levels=(_SAFE_MAJORITY,))

@@ -94,4 +94,4 @@ def _write_question(logs: Logs, candidate: str) -> KeyedQuestion:
     )
 
 
-KIND = Kind(_search, tuple(_COUNTS), max_attempts=20_000)
+KIND = Kind(_search, ("three winners",), max_attempts=20_000, practice_levels=("equal logs",))

@@ -6,6 +6,8 @@ from importlib import import_module
 from itertools import islice
 from random import Random
 
+from nats.errors import Error as NatsError
+
 from kvcore.lessons import QUESTION_MODULES
 from kvcore.viz.figure import show_html
 from kvcourse.questions.question import KeyedQuestion, Kind, NoQuestionError
@@ -41,13 +43,14 @@ def generate_exam_question(lesson: str, seed: str, version: int, position: int) 
 
 def _find_question(lesson: str, level: str, rng: Random) -> KeyedQuestion:
     kind = load_kind(lesson)
-    for question in islice(kind.search(rng, level), kind.max_attempts):
-        if question:
-            return question
-    raise NoQuestionError(
-        f"Found no question on lesson {lesson} ({level}) in {kind.max_attempts:,} attempts. "
-        "Has one of kvcore's rules changed?"
-    )
+    failure = f"Found no question on lesson {lesson} ({level}). Has one of kvcore's rules changed?"
+    try:
+        question = next(filter(None, islice(kind.search(rng, level), kind.max_attempts)), None)
+    except (AssertionError, IndexError, NatsError, TimeoutError) as error:  # from a broken group
+        raise NoQuestionError(f"{failure} A run raised {error!r}.") from error
+    if not question:
+        raise NoQuestionError(f"{failure} None of {kind.max_attempts:,} attempts was suitable.")
+    return question
 
 
 def practice(lesson: str | int, *, seed: str | int | None = None) -> None:

@@ -47,9 +47,8 @@ class Story(FrozenStruct):
 
 
 class Ending(NamedTuple):
-    """The leader and the value during the second partition, and the results after the heal."""
+    """The value during the second partition, and the results after the heal."""
 
-    leader: str
     value: int
     replies: list[Reply]
     history: list[int]
@@ -95,7 +94,7 @@ async def run_story(
     await asyncio.sleep(patience / 5)  # until each server can forward requests again
     replies = [await _send(clients[it.server], it, latest.seq) for it in story.after_heal]
     entries = await read_entries(clients[leader], _BUCKET, cluster.now())
-    return Ending(leader, int(latest.data), replies, [int(it.value) for it in entries])
+    return Ending(int(latest.data), replies, [int(it.value) for it in entries])
 
 
 async def _send(js: JetStreamContext, write: Write, latest: int = 0) -> Reply:

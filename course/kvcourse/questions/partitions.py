@@ -124,23 +124,23 @@ def _predict_retries(story: Story, *, is_stored: bool) -> _Retries:
     return _Retries(replies, history, reasons)
 
 
-def _run_endings(story: Story, rng: Random) -> dict[bool, Ending]:
-    """Return an ending for each possible fate of the inside write: stored, or not."""
+def _run_endings(story: Story, rng: Random) -> dict[str, Ending]:
+    """Return each possible ending, by a server whose election leads to it."""
     ends = _predict_ends(story)
     favorites = {ends[name]: name for name in rng.sample(story.majority, len(story.majority))}
-    runs = [simulate_story(story, name) for name in favorites.values()]
-    endings = {it.value != FIRST_VALUE: it for it in runs}
-    expected = {
-        end == _WITH_WRITE: _predict_retries(story, is_stored=end == _WITH_WRITE)[:2]
-        for end, name in favorites.items()
-        if len(list_voters(ends, name)) >= QUORUM
-    }
-    if {fate: (it.replies, it.history) for fate, it in endings.items()} != expected:
+    runs = {name: simulate_story(story, name) for name in favorites.values()}
+    # A favorite that can't win at first may still lead later, so a question doesn't name it.
+    winners = {name: it for name, it in runs.items() if len(list_voters(ends, name)) >= QUORUM}
+    expected = [_predict_retries(story, is_stored=ends[name] == _WITH_WRITE) for name in winners]
+    is_expected = [it[1:] for it in winners.values()] == [it[:2] for it in expected]
+    if not is_expected or any(it not in winners.values() for it in runs.values()):
         raise NoQuestionError(f"kvcore gives {runs}, but the question expects {expected}.")
-    return endings
+    return winners
 
 
-def _write_question(story: Story, endings: dict[bool, Ending], is_stored: bool) -> KeyedQuestion:
+def _write_question(story: Story, endings: dict[str, Ending], is_stored: bool) -> KeyedQuestion:
+    values = sorted({it.value for it in endings.values()})
+    leader = next(name for name, it in endings.items() if (it.value != FIRST_VALUE) == is_stored)
     sent = ", and ".join(map(_format_write, sorted((story.inside, story.outside), key=str)))
     isolated = [name for name in NAMES if name not in story.majority]
     second = sorted([story.majority, *((name,) for name in isolated)], key=len, reverse=True)
@@ -160,7 +160,7 @@ def _write_question(story: Story, endings: dict[bool, Ending], is_stored: bool) 
         "Partitions and retries",
         _SETTING.format(leader=story.leader, value=FIRST_VALUE),
         tabulate_steps(["event"], [[step] for step in steps]),
-        (_ask_about_commit(story, endings), _ask_about_retries(story, endings[is_stored])),
+        (_ask_about_commit(story, values), _ask_about_retries(story, leader, endings[leader])),
     )
 
 
@@ -177,7 +177,7 @@ def _format_group(group: tuple[str, ...]) -> str:
     return f"{{{join_commas(group)}}}".replace(" ", "\N{NO-BREAK SPACE}")
 
 
-def _ask_about_commit(story: Story, endings: dict[bool, Ending]) -> Part:
+def _ask_about_commit(story: Story, values: list[int]) -> Part:
     ends, value = _predict_ends(story), story.inside.value
     rivals = "".join(
         f" {join_words(group)} elect a leader, so their logs end with a no-op of a later term."
@@ -187,17 +187,17 @@ def _ask_about_commit(story: Story, endings: dict[bool, Ending]) -> Part:
     votes = join_words(f"{name} would get {len(list_voters(ends, name))}" for name in ends)
     holders = [name for name in ends if ends[name] == _WITH_WRITE]
     conclusion = {
-        (False,): f"No winner has {value}.",
-        (True,): f"Every winner has {value}, and commits it with its no-op.",
-        (False, True): f"The value {value} is committed only if {join_words(holders, 'or')} wins.",
-    }[tuple(sorted(endings))]
+        (FIRST_VALUE,): f"No winner has {value}.",
+        (value,): f"Every winner has {value}, and commits it with its no-op.",
+        (FIRST_VALUE, value): f"Only {join_words(holders, 'or')} would commit {value} as leader.",
+    }[tuple(values)]
     mistake = f"Assuming that a write on a minority is lost gives {FIRST_VALUE}."
-    if True not in endings:
+    if value not in values:
         mistake = f"Assuming that any write in a log can commit gives {FIRST_VALUE} or {value}."
     return Part(
         "What is the latest committed value of tea at the end of step B? If that depends on "
         "timing, list all values that it can be.",
-        join_words(sorted(it.value for it in endings.values()), "or"),
+        join_words(values, "or"),
         f"In step A, {story.outside.client}'s request is forwarded into the partition, and lost. "
         f"{story.inside.client}'s {value} reaches the log of {' and of '.join(story.groups[0])}, "
         f"uncommitted.{rivals} To be elected in step B takes three votes: {votes}. {conclusion}",
@@ -206,7 +206,7 @@ def _ask_about_commit(story: Story, endings: dict[bool, Ending]) -> Part:
     )
 
 
-def _ask_about_retries(story: Story, ending: Ending) -> Part:
+def _ask_about_retries(story: Story, leader: str, ending: Ending) -> Part:
     is_stored, attempt = ending.value != FIRST_VALUE, f"{story.inside.client}'s first attempt"
     fate = "becomes revision 2" if is_stored else "is truncated"
     reasons = zip(
@@ -214,11 +214,11 @@ def _ask_about_retries(story: Story, ending: Ending) -> Part:
     )
     replies, history, _ = _predict_retries(story, is_stored=not is_stored)
     return Part(
-        f"Suppose that the leader of step B's majority is {ending.leader}, and never changes. What "
+        f"Suppose that the leader of step B's majority is {leader}, and never changes. What "
         f"do steps D, E and F return? For each, write a revision or “{REJECTED}”. Then list the "
         "values in the history of tea, oldest first.",
         f"{join_commas(ending.replies)}, and the history {join_commas(ending.history)}",
-        f"Under {ending.leader}, {attempt} {fate}. "
+        f"Under {leader}, {attempt} {fate}. "
         + " ".join(f"{step} {reason}." for step, reason in reasons),
         f"Assuming that {attempt} was {'not ' * is_stored}stored gives {join_commas(replies)}, "
         f"and the history {join_commas(history)}.",

@@ -70,8 +70,7 @@ def iter_term_ends(rng: Random) -> Iterator[TermEnd]:
 
 def _deliver_some(group: RaftHarness, leader: str, rng: Random) -> None:
     """Let a few followers receive a few messages."""
-    # Never all four, because the Raft paper also lets a leader commit what every server has.
-    followers = rng.sample([name for name in NAMES if name != leader], rng.choice((0, 0, 1, 2, 3)))
+    followers = rng.sample([name for name in NAMES if name != leader], rng.choice((0, 0, 1, 2)))
     for follower in rng.choices(followers, k=rng.randint(2, 5) * len(followers)):
         if group.pending(leader, follower):
             group.deliver(leader, follower)

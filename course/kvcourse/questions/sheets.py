@@ -111,7 +111,7 @@ def _format_paper(
 ) -> _Paper:
     total = sum(part.points for question in questions for part in question.parts)
     sections = "".join(
-        f"<section><h2>{number}. {question.title}</h2>{body}</section>\n"
+        f"<section><h2>{number}. {escape(question.title)}</h2>{body}</section>\n"
         for number, (question, body) in enumerate(zip(questions, bodies, strict=True), 1)
     )
     html = f"<h1>{escape(heading)}</h1><p>Total: {total} points</p>{intro}\n{sections}"
