@@ -200,7 +200,7 @@ def _ask_about_commit(story: Story, values: list[int]) -> Part:
         join_words(values, "or"),
         f"In step A, {story.outside.client}'s request is forwarded into the partition, and lost. "
         f"{story.inside.client}'s {value} reaches the log of {' and of '.join(story.groups[0])}, "
-        f"uncommitted.{rivals} To be elected in step B takes three votes: {votes}. {conclusion}",
+        f"uncommitted.{rivals} An election in step B takes three votes: {votes}. {conclusion}",
         mistake,
         points=2,
     )
