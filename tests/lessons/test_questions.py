@@ -13,8 +13,12 @@ from kvcore.raft.rules import PAPER
 from kvcore.verify.raft_harness import RaftHarness
 from kvcore.viz.figure import Picture
 from kvcourse.questions import commits, partition_runs, practice, raft_runs
-from kvcourse.questions.generator import generate_exam_question, generate_question, load_kind
-from kvcourse.questions.question import NoQuestionError
+from kvcourse.questions.generator import (
+    NoQuestionError,
+    generate_exam_question,
+    generate_question,
+    load_kind,
+)
 from kvcourse.questions.raft_runs import NAMES
 from tests.support.diagram_geometry import find_collisions, texts
 from tests.support.questions import (
@@ -43,15 +47,18 @@ def iter_levels(lesson, count=200):
         yield generate_versions(lesson, position, count)
 
 
+def count_shared(question):
+    """Return how many of the leader's entries are on five servers, on four, and so on."""
+    logs, leader = read_logs(question), read_leader(question)[0]
+    return sorted(sum(map(int.__eq__, log, logs[leader])) for log in logs.values())
+
+
 def describe_difficulty(question):
     """Return the features that must be the same in all versions."""
     if question.title == "Leader election":
         return len(read_servers(question.parts[1].answer))
     if question.title == "Commit":
-        logs, leader = read_logs(question), read_leader(question)[0]
-        shared = [sum(map(int.__eq__, log, logs[leader])) for log in logs.values()]
-        first_lost = read_numbers(question.parts[1].answer)[0]
-        return min(shared) + 1 < first_lost <= median_low(shared)  # Figure 8
+        return read_numbers(question.parts[1].answer)[0] <= count_shared(question)[2]  # Figure 8
     if question.title == "Linearizability":
         assert "return to" not in question.parts[1].explanation
         read = {price for kind, price, *_ in read_calls(question).values() if kind == "get"}
@@ -117,19 +124,16 @@ def test_no_fixed_set_wins_an_election_question():
     assert measure_best_guess([question.parts[1].answer for question in questions]) < 2.2 / 10
 
 
-@each_count
-def test_copying_does_not_answer_a_commit_question(count):
+@pytest.mark.repeat
+def test_no_shortcut_answers_a_commit_question():
     rows = []
-    for question in generate("05", count):
-        leader, _, old = read_leader(question)
-        last = len(read_logs(question)[leader])
+    for question in generate_versions("05"):
+        old, shared = read_leader(question)[2], count_shared(question)
         cases, lost = (read_numbers(part.answer) for part in question.parts)
         assert len(set(cases)) > 1
-        assert lost[0] > old + 1
-        rows.append(
-            [*(it == old for it in cases), *(it == last for it in cases), lost[0] == old + 2]
-        )
-    assert count < 100 or max(map(sum, zip(*rows, strict=True))) < 0.6 * count
+        copies = [case == number for case in cases for number in (old, shared[-1])]
+        rows.append(copies + [lost[0] == safe + 1 for safe in (old, old + 1, *shared)])
+    assert max(map(sum, zip(*rows, strict=True))) < 0.6 * len(rows)
 
 
 @pytest.mark.repeat
@@ -196,7 +200,7 @@ FIXED_ANSWERS = {
     "02": "(a) 1, 5, 7, 8, 9; (b) not found, 92",
     "03": "(a) 2, rejected, rejected, 5; (b) 405 at revision 5",
     "04": "(a) n1, n2, n4 and n5; (b) n1, n2, n3 and n4",
-    "05": "(a) 1, 5, 1; (b) 3, 4, 5, 6, 7 and 8",
+    "05": "(a) 7, 1, 1; (b) 2, 3, 4, 5, 6, 7 and 8",
     "06": "(a) 10; (b) 2, 3, rejected, and the history 10, 22, 11",
     "07": "(a) No; (b) C and D",
 }

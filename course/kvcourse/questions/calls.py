@@ -15,7 +15,6 @@ from nats.js.kv import KeyValue
 from kvcore.cluster import BaseCluster, run_isolated
 from kvcore.cluster.buckets import read_entries
 from kvcore.structs import FrozenStruct
-from kvcourse.questions.question import NoQuestionError
 
 NOT_FOUND, REJECTED = "not found", "rejected"
 
@@ -75,8 +74,7 @@ class Result(NamedTuple):
 def simulate_calls(calls: Sequence[Call], history: int) -> Result:
     """Return the result of the calls on kvcore, which must be the predicted one."""
     result = run_isolated(lambda cluster: run_calls(cluster, calls, history), seed=1)
-    if result != (expected := predict_calls(calls, history)):
-        raise NoQuestionError(f"kvcore gives {result}, but the question expects {expected}.")
+    assert result == predict_calls(calls, history), "the result is not the predicted one"
     return result
 
 

@@ -29,13 +29,16 @@ _Matches = tuple[int, ...]
 
 
 def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
-    """Yield questions in which only the own-term rule answers (a), and only counting votes (b)."""
+    """Yield questions in which ignoring the own-term rule gives a wrong answer."""
     stays = rng.choice((1, 1, 2))  # in how many cases the commit index does
+    # In Figure 8, the safe entries are those on five servers or those on four. Both must occur.
+    needs_five = level == _FIGURE_8 and rng.random() < 0.5
     for state in iter_term_ends(rng):
-        safe, on_all = _count_safe(state), min(_count_shared(state, name) for name in NAMES)
-        commit = state.commit + rng.choice((0, 0, 1))  # or mostly just one more entry is safe
+        safe = _count_safe(state)
+        on_five, on_four, *_ = sorted(_count_shared(state, name) for name in NAMES)
         is_suitable = (
-            max(commit, on_all) < safe < len(state.logs[state.leader])
+            (safe < on_four if needs_five else safe > max(on_five, state.commit))
+            and safe < len(state.logs[state.leader])
             and (safe < _count_on_majority(state)) == (level == _FIGURE_8)
             and any(_count_shared(state, name) < len(state.logs[name]) for name in NAMES)  # a rival
             and (cases := _draw_cases(state, stays, rng))

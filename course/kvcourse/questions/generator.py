@@ -10,7 +10,11 @@ from nats.errors import Error as NatsError
 
 from kvcore.lessons import QUESTION_MODULES
 from kvcore.viz.figure import show_html
-from kvcourse.questions.question import KeyedQuestion, Kind, NoQuestionError
+from kvcourse.questions.question import KeyedQuestion, Kind
+
+
+class NoQuestionError(RuntimeError):
+    """kvcore doesn't behave as a kind of question expects."""
 
 
 def normalize_lesson(lesson: object) -> str:

@@ -39,8 +39,8 @@ def _search(rng: Random, level: str) -> Iterator[KeyedQuestion | None]:
 
 def _write_question(calls: _Calls, keys: tuple[_Key, _Key]) -> KeyedQuestion:
     prompt = (
-        "If so, list the letters in a valid order, without any put that never took effect. If not, "
-        "name the operations that contradict each other, and explain why."
+        "If so, list the letters in a valid order; you may omit a put that need not have taken "
+        "effect. If not, name the operations that contradict each other, and explain why."
     )
     return KeyedQuestion(
         "Linearizability",

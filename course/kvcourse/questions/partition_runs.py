@@ -13,7 +13,6 @@ from kvcore.cluster.buckets import read_entries
 from kvcore.cluster.simulated import SimulatedCluster
 from kvcore.structs import FrozenStruct
 from kvcourse.questions.calls import REJECTED, Reply
-from kvcourse.questions.question import NoQuestionError
 from kvcourse.questions.raft_runs import NAMES
 
 FIRST_VALUE, QUORUM = 10, 3
@@ -122,6 +121,4 @@ async def _settle(cluster: SimulatedCluster, group: Sequence[str]) -> list[str]:
         if not leaders if len(group) < QUORUM else len(leaders) == len(states) == 1:
             return leaders
         await asyncio.sleep(_POLL_SECONDS)
-    raise NoQuestionError(
-        f"{', '.join(group)} don't agree on a leader and a log. Has one of kvcore's rules changed?"
-    )
+    raise TimeoutError(f"{', '.join(group)} don't agree on a leader and a log")

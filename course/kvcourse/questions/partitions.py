@@ -23,7 +23,6 @@ from kvcourse.questions.question import (
     STEP_NAMES,
     KeyedQuestion,
     Kind,
-    NoQuestionError,
     Part,
     join_commas,
     join_words,
@@ -132,9 +131,8 @@ def _run_endings(story: Story, rng: Random) -> dict[str, Ending]:
     # A favorite that can't win at first may still lead later, so a question doesn't name it.
     winners = {name: it for name, it in runs.items() if len(list_voters(ends, name)) >= QUORUM}
     expected = [_predict_retries(story, is_stored=ends[name] == _WITH_WRITE) for name in winners]
-    is_expected = [it[1:] for it in winners.values()] == [it[:2] for it in expected]
-    if not is_expected or any(it not in winners.values() for it in runs.values()):
-        raise NoQuestionError(f"kvcore gives {runs}, but the question expects {expected}.")
+    assert [it[1:] for it in winners.values()] == [it[:2] for it in expected], "unexpected retries"
+    assert all(it in winners.values() for it in runs.values()), "an unexpected ending"
     return winners
 
 
@@ -200,7 +198,7 @@ def _ask_about_commit(story: Story, values: list[int]) -> Part:
         join_words(values, "or"),
         f"In step A, {story.outside.client}'s request is forwarded into the partition, and lost. "
         f"{story.inside.client}'s {value} reaches the log of {' and of '.join(story.groups[0])}, "
-        f"uncommitted.{rivals} An election in step B takes three votes: {votes}. {conclusion}",
+        f"uncommitted.{rivals} Any election in step B would take three votes: {votes}. {conclusion}",
         mistake,
         points=2,
     )
@@ -215,8 +213,8 @@ def _ask_about_retries(story: Story, leader: str, ending: Ending) -> Part:
     replies, history, _ = _predict_retries(story, is_stored=not is_stored)
     return Part(
         f"Suppose that the leader of step B's majority is {leader}, and never changes. What "
-        f"do steps D, E and F return? For each, write a revision or “{REJECTED}”. Then list the "
-        "values in the history of tea, oldest first.",
+        f"do steps D, E and F return? For each, write a revision or “{REJECTED}”.\n"
+        "Which values are in the history of tea at the end, oldest first?",
         f"{join_commas(ending.replies)}, and the history {join_commas(ending.history)}",
         f"Under {leader}, {attempt} {fate}. "
         + " ".join(f"{step} {reason}." for step, reason in reasons),

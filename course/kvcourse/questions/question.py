@@ -13,10 +13,6 @@ STEP_NAMES = ascii_uppercase  # numbers would look like revisions
 _LEFT_ALIGNED = ".kv-steps :is(th,td){text-align:left!important}"  # overrides JupyterLab
 
 
-class NoQuestionError(RuntimeError):
-    """kvcore doesn't behave as a kind of question expects."""
-
-
 class Part(FrozenStruct):
     """One thing that a question asks.
 
