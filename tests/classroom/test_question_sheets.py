@@ -50,7 +50,7 @@ def test_only_keys_have_answers_and_the_seed_which_repeats_them(tmp_path, capsys
 
     assert app([str(tmp_path / "again") if word == "DIR" else word for word in command[1:]]) == 0
     assert read(tmp_path / "again") == pages
-    assert write(tmp_path / "other", "--per-lesson", "2") == 0
+    assert write(tmp_path / "other", "--per-lesson", "2", "--versions", "1") == 0
     assert read(tmp_path / "other")["sheet-1.html"] != sheets[0]
 
 

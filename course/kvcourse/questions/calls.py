@@ -18,7 +18,7 @@ from kvcore.structs import FrozenStruct
 
 NOT_FOUND, REJECTED = "not found", "rejected"
 
-Reply: TypeAlias = int | str | None  # a get's value, a write's revision, or one of the two above
+Reply: TypeAlias = int | str | None  # a value that was read, a revision, or one of the two above
 
 
 class Mistake(StrEnum):
