@@ -114,13 +114,13 @@ def test_no_fixed_answer_wins_an_item_of_a_part(lesson, part, items):
 @pytest.mark.repeat
 def test_no_fixed_set_wins_an_election_question():
     questions = generate_versions("04")
-    # Chance is 1 in 16 sets that contain the candidate, and 1 in 10 sets of three. The best
+    # Chance is 1 in 14 sets that contain the candidate, and 1 in 10 sets of three. The best
     # answer in a sample of this size often reaches 1.6 times that by luck alone.
     others = [
         tuple(name in voters.answer for name in NAMES if name not in voters.prompt)
         for voters, _ in (question.parts for question in questions)
     ]
-    assert measure_best_guess(others) < 2.2 / 16
+    assert measure_best_guess(others) < 2.2 / 14
     assert measure_best_guess([question.parts[1].answer for question in questions]) < 2.2 / 10
 
 

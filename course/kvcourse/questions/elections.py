@@ -16,9 +16,10 @@ from kvcourse.questions.raft_runs import (
 )
 
 # By level, how many servers can win, and how many vote for the candidate. The repeats follow the
-# number of sets of that size, so that every set of voters is about equally likely.
+# number of sets of that size, so that every set of voters is about equally likely. One or five
+# votes would be easier.
 _COUNTS = {
-    "three winners": (3, (1, 2, 2, 2, 2, 3, 3, 3, 3, 3, 4, 4, 4, 5)),
+    "three winners": (3, (2, 2, 3, 3, 3, 4, 4)),
     "equal logs": (4, (3, 3, 3, 4)),
 }
 

@@ -80,7 +80,7 @@ class Kind(FrozenStruct):
         search: Takes a random generator and a level, and yields once per attempt: a question, or
             None if the attempt is unsuitable. It never loops without yielding.
         levels: The difficulties that an exam draws from. Questions of one level are equally hard.
-        max_attempts: At least 30 times the mean for the rarest answer, so that no seed fails.
+        max_attempts: About 30 times the mean for the rarest answer, so that no seed fails.
         practice_levels: Further difficulties, which only `practice` uses.
     """
 
