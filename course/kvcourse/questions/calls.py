@@ -5,7 +5,7 @@ Keys come from runs. Predictions are much faster, so they choose the calls and t
 
 import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import NamedTuple, TypeAlias
 
@@ -127,6 +127,25 @@ def predict_calls(calls: Sequence[Call], history: int, mistake: Mistake | None =
     bucket = _ImaginedBucket(history, mistake)
     replies = [bucket.get(it) if it.op == "get" else bucket.write(it) for it in calls]
     return Result(replies, bucket.messages)
+
+
+def describe_mistakes(
+    calls: Sequence[Call],
+    history: int,
+    mistakes: Sequence[Mistake],
+    format_answers: Callable[[Result], tuple[str, str]],
+) -> tuple[str, str] | None:
+    """Return, for parts (a) and (b), the first mistake that changes its answer.
+
+    Returns None unless every mistake changes (a), and at least one changes (b).
+    """
+    right = format_answers(predict_calls(calls, history))
+    wrong = {it: format_answers(predict_calls(calls, history, it)) for it in mistakes}
+    first, second = (
+        [f"{name} gives {it[part]}." for name, it in wrong.items() if it[part] != answer]
+        for part, answer in enumerate(right)
+    )
+    return (first[0], second[0]) if len(first) == len(mistakes) and second else None
 
 
 class _ImaginedBucket:

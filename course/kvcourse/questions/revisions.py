@@ -1,9 +1,18 @@
 """After lesson 03: which of several interleaved writes does compare-and-set reject?"""
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from random import Random
 
-from kvcourse.questions.calls import REJECTED, Call, Mistake, Result, predict_calls, simulate_calls
+from kvcourse.questions.calls import (
+    REJECTED,
+    Call,
+    Mistake,
+    Result,
+    describe_mistakes,
+    predict_calls,
+    simulate_calls,
+)
 from kvcourse.questions.question import (
     STEP_NAMES,
     KeyedQuestion,
@@ -75,13 +84,8 @@ def _format_answers(calls: Sequence[Call], result: Result) -> tuple[str, str]:
 
 
 def _write_question(calls: Sequence[Call], mistakes: Sequence[Mistake]) -> KeyedQuestion | None:
-    right = _format_answers(calls, predict_calls(calls, _HISTORY))
-    wrong = {it: _format_answers(calls, predict_calls(calls, _HISTORY, it)) for it in mistakes}
-    by_part = [
-        [f"{name} gives {it[part]}." for name, it in wrong.items() if it[part] != answer]
-        for part, answer in enumerate(right)
-    ]
-    if len(by_part[0]) < len(mistakes) or not by_part[1]:
+    likely = describe_mistakes(calls, _HISTORY, mistakes, partial(_format_answers, calls))
+    if not likely:
         return None
     result = simulate_calls(calls, _HISTORY)
     answers = _format_answers(calls, result)
@@ -90,14 +94,14 @@ def _write_question(calls: Sequence[Call], mistakes: Sequence[Mistake]) -> Keyed
         f"What do steps {asked} return? For each, write a revision or “{REJECTED}”.",
         answers[0],
         " ".join(_explain_writes(calls)),
-        by_part[0][0],
+        likely[0],
         points=4,
     )
     final = Part(
         "What are the value and the revision of hits at the end?",
         answers[1],
         f"The bucket's revisions are {join_words(result.messages)}.",
-        by_part[1][0],
+        likely[1],
         points=2,
     )
     pause = "".join(

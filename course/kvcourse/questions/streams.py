@@ -3,7 +3,15 @@
 from collections.abc import Iterator, Sequence
 from random import Random
 
-from kvcourse.questions.calls import NOT_FOUND, Call, Mistake, Result, predict_calls, simulate_calls
+from kvcourse.questions.calls import (
+    NOT_FOUND,
+    Call,
+    Mistake,
+    Result,
+    describe_mistakes,
+    predict_calls,
+    simulate_calls,
+)
 from kvcourse.questions.question import (
     KeyedQuestion,
     Kind,
@@ -61,26 +69,19 @@ def _is_suitable(calls: Sequence[Call], are_found: list[bool]) -> bool:
     expected = predict_calls(calls, _HISTORY)
     first, last = expected.messages[0].sequence, expected.messages[-1].sequence
     has_gap = last - first >= len(expected.messages)
-    if not has_gap or [it != NOT_FOUND for it in expected.replies[-2:]] != are_found:
-        return False
-    right = _format_answers(expected)
-    wrong = [_format_answers(predict_calls(calls, _HISTORY, it)) for it in _MISTAKES]
-    return all(it[0] != right[0] for it in wrong) and any(it[1] != right[1] for it in wrong)
+    return has_gap and [it != NOT_FOUND for it in expected.replies[-2:]] == are_found
 
 
 def _format_answers(result: Result) -> tuple[str, str]:
     return join_commas(it.sequence for it in result.messages), join_commas(result.replies[-2:])
 
 
-def _write_question(calls: Sequence[Call]) -> KeyedQuestion:
+def _write_question(calls: Sequence[Call]) -> KeyedQuestion | None:
+    if not (mistakes := describe_mistakes(calls, _HISTORY, _MISTAKES, _format_answers)):
+        return None
     *steps, latest, older = calls
     result = simulate_calls(calls, _HISTORY)
     answers = _format_answers(result)
-    wrong = {it: _format_answers(predict_calls(calls, _HISTORY, it)) for it in _MISTAKES}
-    mistakes = [
-        next(f"{name} gives {it[part]}." for name, it in wrong.items() if it[part] != answer)
-        for part, answer in enumerate(answers)
-    ]
     kept = Part(
         "Which messages does the stream hold at the end? List their sequence numbers.",
         answers[0],
