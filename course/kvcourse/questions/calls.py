@@ -73,17 +73,15 @@ class Result(NamedTuple):
 
 def simulate_calls(calls: Sequence[Call], history: int) -> Result:
     """Return the result of the calls on kvcore, which must be the predicted one."""
-    result = run_isolated(lambda cluster: run_calls(cluster, calls, history), seed=1)
+    result = run_isolated(lambda cluster: _run_calls(cluster, calls, history), seed=1)
     assert result == predict_calls(calls, history), "the result is not the predicted one"
     return result
 
 
-async def run_calls(
-    cluster: BaseCluster, calls: Sequence[Call], history: int, bucket: str = "shop"
-) -> Result:
+async def _run_calls(cluster: BaseCluster, calls: Sequence[Call], history: int) -> Result:
     """Make the calls with nats-py, one after another, on a new bucket."""
     js = (await cluster.connect()).jetstream()
-    kv = await js.create_key_value(bucket=bucket, history=history)
+    kv = await js.create_key_value(bucket="shop", history=history)
     reads: dict[str, KeyValue.Entry] = {}
     replies = []
     for call in calls:
@@ -95,7 +93,7 @@ async def run_calls(
             await asyncio.sleep(0.1)
     messages = [
         Message(it.revision, it.key, int(it.value) if it.op == "put" else None)
-        for it in await read_entries(js, bucket, cluster.now())
+        for it in await read_entries(js, "shop", cluster.now())
     ]
     return Result(replies, messages)
 

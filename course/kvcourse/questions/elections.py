@@ -66,7 +66,6 @@ def _write_question(logs: Logs, candidate: str) -> KeyedQuestion:
         for name in NAMES
         if name not in voters
     ]
-    rivals = f"A server refuses if its log is more up to date: {join_words(refusals)}."
     votes = join_words(f"{name} gets {len(list_voters(ends, name))}" for name in NAMES)
     mistake, swapped = "Comparing lengths before terms gives {}.", _swap_priority(ends)
     return KeyedQuestion(
@@ -80,7 +79,7 @@ def _write_question(logs: Logs, candidate: str) -> KeyedQuestion:
                 f"The candidate is {candidate}. Which servers vote for it? Include its own vote.",
                 join_words(voters),
                 f"The log of {candidate} ends with entry {index} of term {term}. "
-                + (rivals if refusals else "No other log is more up to date."),
+                f"A server refuses if its log is more up to date: {join_words(refusals)}.",
                 mistake.format(join_words(list_voters(swapped, candidate))),
                 points=2,
             ),

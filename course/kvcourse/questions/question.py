@@ -106,6 +106,6 @@ def join_commas(items: Iterable[object]) -> str:
 
 
 def join_words(items: Iterable[object], conjunction: str = "and") -> str:
-    """Return a list such as "n1, n2 and n4", or "none"."""
-    *others, last = list(map(str, items)) or ["none"]
+    """Return a list such as "n1, n2 and n4"."""
+    *others, last = map(str, items)
     return f"{join_commas(others)} {conjunction} {last}" if others else last
