@@ -248,14 +248,14 @@ def test_partition_keys_match_every_election_and_real_retries(count):
 @pytest.mark.slow
 @pytest.mark.sweep
 @pytest.mark.parametrize("seed", range(20))
-@pytest.mark.parametrize(("like", "patience"), [("kvcore", 1), ("nats", 20)])
-def test_partition_keys_hold_when_no_server_is_favored(like, patience, seed, monkeypatch):
+@pytest.mark.parametrize(("like", "timeout"), [("kvcore", 1), ("nats", 20)])
+def test_partition_keys_hold_when_no_server_is_favored(like, timeout, seed, monkeypatch):
     stories, simulate = [], partitions.simulate_story
     monkeypatch.setattr(
         partitions, "simulate_story", lambda it, name: stories.append(it) or simulate(it, name)
     )
     values, retries = generate_question("06", seed).parts
-    main = partial(run_story, story=stories[0], patience=patience)
+    main = partial(run_story, story=stories[0], timeout=timeout)
     ending = run_isolated(main, seed=seed + 2, servers=5, like=like)
     assert ending.value in read_numbers(values.answer)
     key = retries.mistake if (ending.value == 10) != ("truncated" in retries.explanation) else None

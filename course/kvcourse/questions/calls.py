@@ -122,7 +122,7 @@ async def _make_call(kv: KeyValue, call: Call, reads: dict[str, KeyValue.Entry])
 
 def predict_calls(calls: Sequence[Call], history: int, mistake: Mistake | None = None) -> Result:
     """Return the result that a student expects, who makes one mistake or none."""
-    bucket = _ImaginedBucket(history, mistake)
+    bucket = _BucketModel(history, mistake)
     replies = [bucket.get(it) if it.op == "get" else bucket.write(it) for it in calls]
     return Result(replies, bucket.messages)
 
@@ -146,7 +146,7 @@ def describe_mistakes(
     return (first[0], second[0]) if len(first) == len(mistakes) and second else None
 
 
-class _ImaginedBucket:
+class _BucketModel:
     def __init__(self, history: int, mistake: Mistake | None) -> None:
         self.messages: list[Message] = []
         self._history, self._mistake = history, mistake

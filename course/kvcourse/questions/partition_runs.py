@@ -20,7 +20,7 @@ PUT, PUT_WITH_ID, UPDATE = "put", "put with an ID", "update"
 _BUCKET, _KEY = "prices", "tea"
 _SUBJECT = f"$KV.{_BUCKET}.{_KEY}"
 _WRONG_LAST_SEQUENCE = 10071
-_PATIENCE_SECONDS = 0.7  # longer than an election timeout
+_TIMEOUT_SECONDS = 0.7  # longer than an election timeout
 _POLL_SECONDS, _MAX_POLLS = 0.05, 1000
 
 
@@ -59,9 +59,9 @@ def simulate_story(story: Story, favorite: str) -> Ending:
 
 
 async def run_story(
-    cluster: BaseCluster, story: Story, favorite: str = "", patience: float = _PATIENCE_SECONDS
+    cluster: BaseCluster, story: Story, favorite: str = "", timeout: float = _TIMEOUT_SECONDS
 ) -> Ending:
-    """Run the story. Clients wait for `patience` seconds, and so does each partition at least."""
+    """Run the story. Clients wait for `timeout` seconds, and so does each partition at least."""
     assert isinstance(cluster, SimulatedCluster)
     connections = {name: await cluster.connect(server=name) for name in NAMES}
     clients = {name: it.jetstream() for name, it in connections.items()}
@@ -72,8 +72,8 @@ async def run_story(
     await _settle(cluster, NAMES)
 
     await cluster.partition(*story.groups)
-    hasty = {name: it.jetstream(timeout=patience) for name, it in connections.items()}
-    await asyncio.gather(*(_send(hasty[it.server], it) for it in (story.inside, story.outside)))
+    timed = {name: it.jetstream(timeout=timeout) for name, it in connections.items()}
+    await asyncio.gather(*(_send(timed[it.server], it) for it in (story.inside, story.outside)))
     for group in story.groups:
         await _settle(cluster, group)
 
@@ -82,7 +82,7 @@ async def run_story(
     if favorite:  # only its links work, so no other server can get three votes
         for link in permutations([name for name in story.majority if name != favorite], 2):
             await cluster.cut(*link)
-    await asyncio.sleep(patience)
+    await asyncio.sleep(timeout)
     await cluster.heal()  # the only way to undo a cut; no time passes before the next line
     await cluster.partition(*groups)
     (leader,) = await _settle(cluster, story.majority)
@@ -90,7 +90,7 @@ async def run_story(
 
     await cluster.heal()
     await _settle(cluster, NAMES)
-    await asyncio.sleep(patience / 5)  # until each server can forward requests again
+    await asyncio.sleep(timeout / 5)  # until each server can forward requests again
     replies = [await _send(clients[it.server], it, latest.seq) for it in story.after_heal]
     entries = await read_entries(clients[leader], _BUCKET, cluster.now())
     return Ending(int(latest.data), replies, [int(it.value) for it in entries])
@@ -118,7 +118,8 @@ async def _settle(cluster: SimulatedCluster, group: Sequence[str]) -> list[str]:
         views = [it for it in cluster.views(_BUCKET) if it.server in group]
         leaders = [it.server for it in views if it.role == "leader"]
         states = {(it.term, index) for it in views for index in (it.last_index, it.applied)}
-        if not leaders if len(group) < QUORUM else len(leaders) == len(states) == 1:
+        is_settled = len(leaders) == len(states) == 1 if len(group) >= QUORUM else not leaders
+        if is_settled:
             return leaders
         await asyncio.sleep(_POLL_SECONDS)
     raise TimeoutError(f"{', '.join(group)} don't agree on a leader and a log")
