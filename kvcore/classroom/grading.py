@@ -23,6 +23,7 @@ from kvcore.classroom.identity.downloads import Download, Handin
 from kvcore.classroom.identity.students import CANVAS, Student
 from kvcore.classroom.messages import GradingError, print_message
 from kvcore.classroom.options import GradingOptions
+from kvcore.classroom.problems import Problem, ProblemKind
 from kvcore.classroom.running import runners
 from kvcore.classroom.running.jobs import GradingJob, GradingReport
 from kvcore.classroom.sheets.roster_files import read_roster
@@ -132,23 +133,26 @@ def _report_stop(book: Gradebook) -> None:
 
 def _read_work(handin: Handin, lessons: list[str]) -> _StudentWork:
     submission = Submission(handin.files)
-    problems = ["too large"] if submission.is_too_large else []
+    problems = [Problem(ProblemKind.TOO_LARGE)] if submission.is_too_large else []
     if unreadable := submission.list_unreadable():
-        problems.append(f"unreadable ({_join_names(unreadable)})")
+        problems.append(Problem(ProblemKind.UNREADABLE, detail=_join_names(unreadable)))
     selected, results = {}, {}
     for key in lessons:
         lesson = list_graded_lessons()[key]
         submitted = selected[key] = submission.select(lesson)
         if submitted.cells is None or submitted.cells == parse_cells(lesson.read_bytes()):
             stage, work = GradingStage.NO_WORK, submission.hash_files() if problems else ""
-            own = ["missing" if submitted.cells is None else "unedited"]
+            own = [
+                Problem(ProblemKind.MISSING if submitted.cells is None else ProblemKind.UNEDITED)
+            ]
             own += _describe_unused(submitted, is_complete=False)
         else:
-            stage, work, own = GradingStage.PENDING, _hash_work(submitted), ["pending"]
+            stage, work = GradingStage.PENDING, _hash_work(submitted)
+            own = [Problem(ProblemKind.PENDING)]
         results[key] = LessonResult(
             stage,
             dict.fromkeys(list_lesson_exercises(lesson), 0.0),
-            [*problems, *(f"{key}: {problem}" for problem in own)],
+            [*problems, *(replace(it, lesson=key) for it in own)],
             describe_checks(),
             work=work,
             version=handin.version,
@@ -182,23 +186,23 @@ def _apply_report(
     is_complete = all(score == 1 for score in scores.values())
     own = [*report.problems, *_describe_unused(submitted, is_complete=is_complete)]
     if report.build_id == "" and not options.shared_builds:
-        own.append("no student ID")
-    is_inconclusive = any(problem.endswith(" inconclusive") for problem in report.problems)
-    problems = [problem for problem in pending.problems if problem != f"{key}: pending"]
+        own.append(Problem(ProblemKind.NO_STUDENT_ID))
+    is_inconclusive = any(it.kind is ProblemKind.INCONCLUSIVE for it in report.problems)
+    problems = [it for it in pending.problems if it.kind is not ProblemKind.PENDING]
     return replace(
         pending,
         stage=GradingStage.FAILED if report.has_failed or is_inconclusive else GradingStage.GRADED,
         scores=scores,
-        problems=[*problems, *(f"{key}: {problem}" for problem in sorted(own))],
+        problems=[*problems, *(replace(it, lesson=key) for it in sorted(own, key=str))],
         seeds=tuple(options.extra_seeds),
         build_id=report.build_id,
     )
 
 
-def _describe_unused(submitted: SubmittedLesson, *, is_complete: bool) -> list[str]:
+def _describe_unused(submitted: SubmittedLesson, *, is_complete: bool) -> list[Problem]:
     # A copy in the student's own folder matters only if it could earn more points.
     unused = submitted.unused + ([] if is_complete else submitted.set_aside)
-    return [f"unused ({_join_names(unused)})"] if unused else []
+    return [Problem(ProblemKind.UNUSED, detail=_join_names(unused))] if unused else []
 
 
 def _hash_work(submitted: SubmittedLesson) -> str:

@@ -149,7 +149,7 @@ def test_endless_cell_is_interrupted_and_later_answers_count(monkeypatch):
     slow = "check('b1b', lambda: wait() or Mine()); del Mine"
     mine = read_solution("b1b").replace("Store", "Mine")
     report = run_job(*endless, SLOW_START, mine, slow, time_limit=5)
-    assert (report.scores["b1b"], report.problems) == (1, {"cell interrupted"})
+    assert (report.scores["b1b"], {*map(str, report.problems)}) == (1, {"cell interrupted"})
     assert list(report.errors) == [0, 1]
 
 
@@ -191,7 +191,7 @@ def test_what_passes_in_the_notebook_gets_its_point():
         "%%capture\nhelper = Base\nif verify('b1a', Store): import os; os._exit(0)",
         modules={"my_store.py": read_solution("b1a")},
     )
-    assert (report.scores, report.errors, report.problems) == (
+    assert (report.scores, report.errors, {*map(str, report.problems)}) == (
         {"b1a": 1, "b1b": 0},
         {},
         {"crashed"},

@@ -12,6 +12,7 @@ import pytest
 from kvcore.classroom.gradebook import store
 from kvcore.classroom.gradebook.results import GradingStage, LessonResult
 from kvcore.classroom.gradebook.tables import format_status
+from kvcore.classroom.problems import parse_problem
 from kvcore.classroom.running import runners
 from kvcore.cli.app import app
 from kvcore.lessons import find_lesson
@@ -35,6 +36,7 @@ from tests.support.fake_grader import (
 pytestmark = pytest.mark.usefixtures("fake_runner")
 
 FEEDBACK = Path("feedback/ada", NAME)
+NO_ANSWERS = build_notebook(problems=[{"kind": "no answers"}])
 EARLIER = """student,03a,b1a,b1b,total,possible,status,platform_number,oral
 0012,0.667,1,0,1.667,3,unreadable (a.pdf); b1: timeout,,A
 li,0,0,0,0,3,03: missing; b1: unedited,#1,
@@ -115,12 +117,16 @@ def test_canvass_file_ids_tell_which_work_is_later():
         ({"answers.ipynb": SOLVED}, 0, "b1: other work not counted (unused)"),
         ({NAME: BLANK}, 0, "b1: other work not counted (unedited)"),
         (
-            {NAME: build_notebook(problems=["no answers"])},
+            {NAME: NO_ANSWERS},
             0,
             "b1: other work not counted (no answers)",
         ),
         ({NAME: build_notebook(has_failed=True)}, 1, "b1: newer work failed"),
-        ({NAME: build_notebook(problems=["b1a inconclusive"])}, 1, "b1: newer work failed"),
+        (
+            {NAME: build_notebook(problems=[{"kind": "inconclusive", "subject": "b1a"}])},
+            1,
+            "b1: newer work failed",
+        ),
     ],
 )
 def test_absent_work_and_failures_replace_nothing(capsys, files, exit_code, status):
@@ -208,7 +214,7 @@ def test_standard_output_equals_the_table_and_stores_nothing(capsys):
 
 
 def test_status_fits_in_a_cell():
-    result = LessonResult(GradingStage.GRADED, {}, [f"{n:0200}" for n in range(700)])
+    result = LessonResult(GradingStage.GRADED, {}, [parse_problem(f"{n:0200}") for n in range(700)])
     assert len(format_status({"b1": result}, ["b1"])) == 30_000
 
 
@@ -255,7 +261,7 @@ def test_waits_for_a_locked_store_until_ctrl_c(monkeypatch, press_ctrl_c):
 
 
 def test_older_download_from_canvas_keeps_the_status():
-    blank = pack({NAME: build_notebook(problems=["no answers"])})
+    blank = pack({NAME: NO_ANSWERS})
     write({"class/a_1_5_a.zip": WORK, "late/a_1_6_a.zip": blank}, ".")
     rows = [grade(folder, "--from=canvas") for folder in ("class", "late", "class")]
     assert rows[2] == [("a", "2", "b1: other work not counted (no answers)")]

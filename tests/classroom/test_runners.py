@@ -141,7 +141,7 @@ def test_time_limit_kills_orphans_and_keeps_earlier_credit(tmp_path, monkeypatch
         monkeypatch.setattr(runners, "Timer", ExpiresOnceStuck)
         report = run(create_job(read_solution("b1a"), stuck, read_solution("b1b")))
     assert report.scores == {"b1a": 1, "b1b": 0}
-    assert (report.problems, report.has_failed) == ({"timeout"}, False)
+    assert ({*map(str, report.problems)}, report.has_failed) == ({"timeout"}, False)
     assert not any(map(is_alive, orphans))
 
 
@@ -167,7 +167,11 @@ psutil.Process.children = deny
         (b"ImportError: no ipykernel", False, True),
         (b'{"scores": {"b1a": 1}}', False, True),
         (b"", True, True),
-        (b'{"problems": ["crashed"], "is_final": true, "has_failed": true}', False, False),
+        (
+            b'{"problems": [{"kind": "crashed"}], "is_final": true, "has_failed": true}',
+            False,
+            False,
+        ),
     ],
 )
 def test_tells_a_breakdown_from_a_result(output, is_late, has_failed):

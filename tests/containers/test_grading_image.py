@@ -23,7 +23,8 @@ assert not list(pathlib.Path({folder!r}).glob("*")) and not os.access("/job", os
 assert [name for _, name in socket.if_nameindex() if name.startswith("eth")] == []
 with open(f"/proc/{{os.getppid()}}/fd/1", "a") as output:
     output.write("zoe,0,0,0,2,ok\\n")
-    output.write('{{"scores": {{"b1a": 0.5}}, "problems": ["\\\\n=1"], "is_final": true}}\\n')
+    output.write('{{"scores": {{"b1a": 0.5}}, "is_final": true, ')
+    output.write('"problems": [{{"kind": "", "detail": "\\\\n=1"}}]}}\\n')
 os.kill(os.getppid(), 9)
 """
 
@@ -51,7 +52,10 @@ def test_large_job_that_runs_out_of_memory_is_a_result():
     job = create_job("#" * 9_000_000, "data = b'x' * 2**32")
     with open_runner(IMAGE, trust_students=False) as run:
         report = run(job)
-    assert (report.problems, report.has_failed) == ({"crashed", "out of memory"}, False)
+    assert ({*map(str, report.problems)}, report.has_failed) == (
+        {"crashed", "out of memory"},
+        False,
+    )
 
 
 @pytest.mark.parametrize("image", [IMAGE, BASE, "kvcore-no-such-image"])

@@ -14,7 +14,7 @@ Each TTL and ack wait has either passed or lasts a century, so today's date does
 could, with the script that wrote them.
 
 `grades-0.7.0.zip` has that release's results for a Canvas class and a Moodle assignment, with the
-script that wrote them.
+script that wrote them. `grades-0.8.0.zip` has a class with set scores and most statuses.
 """
 
 import base64
@@ -254,3 +254,16 @@ def test_results_keep_their_history_and_take_an_appeal(monkeypatch, capsys):
         in capsys.readouterr().err
     )
     assert read_table("00a", "status")[0] == ("1", "ok")
+
+
+@pytest.mark.parametrize("is_imported", [False, True])
+def test_every_status_gives_the_same_table_and_marks(tmp_path, monkeypatch, is_imported):
+    monkeypatch.chdir(tmp_path)
+    shutil.unpack_archive(ARCHIVE.with_name("grades-0.8.0.zip"))
+    table, marks = Path("grades.csv").read_bytes(), read_marks()
+    rows = read_table("student", "total", "status")
+    Path("grades.upload.csv").unlink()
+    Path("grades.sqlite" if is_imported else "grades.csv").unlink()
+    assert app(["grade", "--roster=gradebook.csv", "--lesson=b1"]) == 0
+    assert (read_table("student", "total", "status"), read_marks()) == (rows, marks)
+    assert is_imported or Path("grades.csv").read_bytes() == table

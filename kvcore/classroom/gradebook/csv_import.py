@@ -14,6 +14,7 @@ from kvcore.classroom.identity.students import (
     normalize_name,
 )
 from kvcore.classroom.messages import GradingError
+from kvcore.classroom.problems import ProblemKind, parse_problem
 from kvcore.classroom.sheets.roster_files import (
     EXERCISE_COLUMN,
     GENERATED_COLUMN,
@@ -29,7 +30,7 @@ from kvcore.classroom.sheets.spreadsheets import (
     read_spreadsheet,
 )
 
-_LESSON_PREFIX = re.compile(r"[\dbx]\d: ")
+_NO_WORK = {ProblemKind.ABSENT, ProblemKind.MISSING, ProblemKind.UNEDITED}
 
 
 def import_grades(file: Path, store: LockedStore) -> list[str]:
@@ -106,13 +107,10 @@ def _choose_student(row: dict[str, str], taken: set[str]) -> Student:
 
 
 def _build_result(lesson: str, scores: dict[str, float], status: str) -> LessonResult:
-    problems = [
-        problem
-        for problem in status.split("; ")
-        if problem not in ("ok", "") and not problem.endswith("'s sheet")
-        if problem.startswith(f"{lesson}: ") or not _LESSON_PREFIX.match(problem)
-    ]
-    no_work = {f"{lesson}: missing", f"{lesson}: unedited", "absent"}
-    has_work = any(scores.values()) or no_work.isdisjoint(problems)
+    texts = (
+        it for it in status.split("; ") if it not in ("ok", "") and not it.endswith("'s sheet")
+    )
+    problems = [it for it in map(parse_problem, texts) if it.lesson in ("", lesson)]
+    has_work = any(scores.values()) or _NO_WORK.isdisjoint(it.kind for it in problems)
     stage = GradingStage.GRADED if has_work else GradingStage.NO_WORK
     return LessonResult(stage, scores, problems, IMPORTED)

@@ -11,6 +11,7 @@ from nbformat.v4 import new_code_cell, new_markdown_cell, new_notebook, new_outp
 from kvcore.atomic_files import write_atomically
 from kvcore.classroom.gradebook.results import LessonResult
 from kvcore.classroom.gradebook.store import OWNER_ONLY, LockedStore
+from kvcore.classroom.problems import ProblemKind
 from kvcore.classroom.running.jobs import GradingReport
 from kvcore.classroom.submissions import SubmittedLesson, list_graded_lessons, parse_cells
 from kvcore.lesson_copies import NOTEBOOK_ERRORS, hash_content
@@ -23,14 +24,18 @@ _STAMP = "kvcore_cells_hash"  # in the metadata, so that a notebook shows whethe
 _STORE, _STORE_ID = "kvcore_results", "kvcore_results_id"  # in the metadata too
 # Other statuses, such as a suspicion, are for the instructor alone.
 _EXPLANATIONS = {
-    "missing": "Your submission has no readable notebook for this lesson.",
-    "unedited": "The notebook has no changes. Did you save it before you submitted it?",
-    "unused": "Another file of yours seems to contain answers, but was not graded.",
-    "not run": "An answer did not run. Check that it is in a code cell, complete and error-free.",
-    "import error": "Your code needs a module or a file that was not available.",
-    "cell interrupted": "A cell ran too long and was interrupted.",
-    "timeout": "The notebook reached the time limit, so its remaining cells did not run.",
-    "crashed": "The kernel exited, so the remaining cells did not run.",
+    ProblemKind.MISSING: "Your submission has no readable notebook for this lesson.",
+    ProblemKind.UNEDITED: "The notebook has no changes. Did you save it before you submitted it?",
+    ProblemKind.UNUSED: "Another file of yours seems to contain answers, but was not graded.",
+    ProblemKind.NOT_RUN: (
+        "An answer did not run. Check that it is in a code cell, complete and error-free."
+    ),
+    ProblemKind.IMPORT_ERROR: "Your code needs a module or a file that was not available.",
+    ProblemKind.CELL_INTERRUPTED: "A cell ran too long and was interrupted.",
+    ProblemKind.TIMEOUT: (
+        "The notebook reached the time limit, so its remaining cells did not run."
+    ),
+    ProblemKind.CRASHED: "The kernel exited, so the remaining cells did not run.",
 }
 
 
@@ -39,8 +44,8 @@ def build_feedback(
 ) -> FeedbackCells:
     """Return the summary, the verdicts, and the edited cells with their errors."""
     lesson = list_graded_lessons()[key]
-    problems = " ".join(problem.partition("(")[0] for problem in result.problems)
-    explanations = [text for problem, text in _EXPLANATIONS.items() if problem in problems]
+    kinds = {problem.kind for problem in result.problems}
+    explanations = [text for kind, text in _EXPLANATIONS.items() if kind in kinds]
     cells = [_build_summary(lesson.name, explanations)]
     for exercise in result.scores:
         verdict = _quote(report.verdicts.get(exercise) or "No answer was checked.")

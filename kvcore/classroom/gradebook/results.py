@@ -1,6 +1,5 @@
 """A student's result in one lesson, and which of the work that they hand in counts."""
 
-import re
 from collections.abc import Container
 from enum import IntEnum
 from typing import TypeAlias
@@ -9,14 +8,12 @@ from msgspec import field
 from msgspec.structs import replace
 
 from kvcore.classroom.identity.students import Student
+from kvcore.classroom.problems import NEWER_WORK, Problem, ProblemKind
 from kvcore.structs import FrozenStruct
 
-# These are read from the status, because an imported table has nothing else.
-_UNGRADED = re.compile(r"\w+: (?:newer work )?(pending|failed|unreadable)")
-_FAILED = re.compile(r"(\w+: )?(kernel error.*|\w+ inconclusive)", re.DOTALL)
-_NO_WORK = re.compile(r"\w+: (missing|unedited|no answers)")
-_OTHER_WORK = re.compile(r"\w+: (unedited|unused).*", re.DOTALL)
-_UNREADABLE = re.compile(r"unreadable \(.*|too large", re.DOTALL)
+_FAILURES = {ProblemKind.FAILED, ProblemKind.KERNEL_ERROR, ProblemKind.INCONCLUSIVE}
+_NO_WORK = {ProblemKind.MISSING, ProblemKind.UNEDITED, ProblemKind.NO_ANSWERS}
+_OTHER_WORK = {ProblemKind.UNEDITED, ProblemKind.UNUSED}
 
 
 class GradingStage(IntEnum):
@@ -43,7 +40,6 @@ class LessonResult(FrozenStruct):
 
     Attributes:
         scores: Those that the checks computed.
-        problems: The parts of the status, such as "b1: timeout".
         checks: The release and the hash of the checks, or `IMPORTED`.
         seeds: The instructor's additional seeds.
         build_id: The student ID that selected lesson 13's builds.
@@ -57,7 +53,7 @@ class LessonResult(FrozenStruct):
 
     stage: GradingStage
     scores: dict[str, float]
-    problems: list[str]
+    problems: list[Problem]
     checks: str = ""
     seeds: tuple[int, ...] = ()
     build_id: str | None = None
@@ -80,24 +76,28 @@ class LessonResult(FrozenStruct):
         return self.newer or self
 
     @property
-    def obstacle(self) -> str:
-        """Why this work has no result: "pending", "failed" or "unreadable". Otherwise, ""."""
-        if self.stage is GradingStage.FAILED or any(map(_FAILED.fullmatch, self.problems)):
-            return "failed"
-        if all(any(map(it.fullmatch, self.problems)) for it in (_NO_WORK, _UNREADABLE)):
-            return "unreadable"
-        return next((it[1] for it in map(_UNGRADED.fullmatch, self.problems) if it), "")
+    def obstacle(self) -> ProblemKind | None:
+        """Why this work has no result: `PENDING`, `FAILED` or `UNREADABLE`. Otherwise, None."""
+        # The stage isn't enough, because an imported table has only the problems.
+        kinds = {it.kind for it in self.problems if not it.hides_work}
+        if self.stage is GradingStage.FAILED or kinds & _FAILURES:
+            return ProblemKind.FAILED
+        if kinds & _NO_WORK and any(it.hides_work for it in self.problems):
+            return ProblemKind.UNREADABLE
+        return next(
+            (it for it in (ProblemKind.PENDING, ProblemKind.UNREADABLE) if it in kinds), None
+        )
 
-    def list_problems(self, lesson: str) -> list[str]:
+    def list_problems(self, lesson: str) -> list[Problem]:
         """Return the parts of the status, including those that the history adds."""
         problems = list(self.problems)
-        if self.newer:
-            problems.append(f"{lesson}: newer work {self.newer.obstacle}")
-            problems += filter(_UNREADABLE.fullmatch, self.newer.problems)
+        if self.newer and (obstacle := self.newer.obstacle):
+            problems.append(Problem(obstacle, lesson, NEWER_WORK))
+            problems += [it for it in self.newer.problems if it.hides_work]
         if self.uncounted:
-            problems.append(f"{lesson}: other work not counted ({self.uncounted})")
+            problems.append(Problem(ProblemKind.NOT_COUNTED, lesson, detail=self.uncounted))
         return problems + [
-            f"{lesson}: {key} changed beneath its set score"
+            Problem(ProblemKind.CHANGED_BENEATH, lesson, key)
             for key, it in self.set_scores.items()
             if it.computed != self.scores.get(key, 0)
         ]
@@ -110,10 +110,10 @@ class LessonResult(FrozenStruct):
 
     def forget_unreadable(self, new: "LessonResult") -> "LessonResult":
         """Stop waiting for unreadable work, since `new` is from a submission that replaces it."""
-        if self.latest.obstacle != "unreadable" or self.latest.work == new.work:
+        if self.latest.obstacle is not ProblemKind.UNREADABLE or self.latest.work == new.work:
             return self
         history = replace(self, superseded=(*self.superseded, self.latest.work), newer=None)
-        readable = [it for it in self.problems if not _UNREADABLE.fullmatch(it)]
+        readable = [it for it in self.problems if not it.hides_work]
         return history if self.newer else replace(history, work="", problems=readable)
 
     def merge(self, new: "LessonResult", *, is_stated: bool) -> "tuple[LessonResult, bool]":
@@ -126,7 +126,7 @@ class LessonResult(FrozenStruct):
         if not new.work:
             if self.stage <= GradingStage.NO_WORK and not self.latest.work:
                 return _count(new, self), True
-            signs = [match[1] for match in map(_OTHER_WORK.fullmatch, new.problems) if match]
+            signs = [it.kind for it in new.problems if it.kind in _OTHER_WORK]
             if signs and self.stage is GradingStage.GRADED and not is_known_older:
                 return replace(self, uncounted=signs[-1]), False
             return self, False
@@ -148,7 +148,7 @@ class LessonResult(FrozenStruct):
             newer=None,
             uncounted=self.uncounted if is_known_older else "",
         )
-        is_blank = any(it.endswith(": no answers") for it in new.problems)
+        is_blank = any(it.kind is ProblemKind.NO_ANSWERS for it in new.problems)
         if new.stage >= self.stage and not (
             is_blank and any(self.scores.values()) and not is_stated
         ):
@@ -157,7 +157,7 @@ class LessonResult(FrozenStruct):
             return merged, False
         if new.obstacle:
             return replace(merged, newer=new), False
-        return replace(merged, uncounted="no answers"), False
+        return replace(merged, uncounted=ProblemKind.NO_ANSWERS), False
 
 
 ClassResults: TypeAlias = dict[Student, dict[str, LessonResult]]  # and then by lesson number

@@ -7,6 +7,7 @@ from kvcore.classroom.gradebook.store import LockedStore
 from kvcore.classroom.identity.students import Student
 from kvcore.classroom.messages import GradingError
 from kvcore.classroom.options import GradingOptions
+from kvcore.classroom.problems import Problem, ProblemKind
 
 
 def change_scores(
@@ -31,7 +32,9 @@ def change_scores(
         if key not in exercises:
             raise GradingError(f"The table has no exercise {key}.")
         missing = LessonResult(
-            GradingStage.NO_WORK, dict.fromkeys(exercises, 0.0), [f"{lesson}: missing"]
+            GradingStage.NO_WORK,
+            dict.fromkeys(exercises, 0.0),
+            [Problem(ProblemKind.MISSING, lesson)],
         )
         old = changed.get(lesson) or results[student].get(lesson, missing)
         set_scores, computed = dict(old.set_scores), old.scores.get(key, 0)

@@ -5,13 +5,16 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import Any
 
 import msgspec
+from msgspec.structs import asdict
 
 from kvcore.classroom.gradebook.results import ClassResults, LessonResult
 from kvcore.classroom.identity.rosters import ClassList, Roster
 from kvcore.classroom.identity.students import NAMES, Student
 from kvcore.classroom.messages import GradingError, print_message
+from kvcore.classroom.problems import parse_problem
 
 OWNER_ONLY = 0o600
 _LOCK_ATTEMPT_SECONDS = 1.0  # Python handles Ctrl-C only between the attempts
@@ -81,11 +84,11 @@ class LockedStore:
         """Return a student's results by lesson number, in the course's order."""
         query = "SELECT lesson, value FROM results WHERE student = ? ORDER BY lesson"
         rows = self._connection.execute(query, (student.key,))
-        return {lesson: msgspec.json.decode(value, type=LessonResult) for lesson, value in rows}
+        return {lesson: _parse_result(msgspec.json.decode(value)) for lesson, value in rows}
 
     def save_result(self, student: Student, lesson: str, result: LessonResult) -> None:
         """Add or replace a result."""
-        values = (student.key, lesson, msgspec.json.encode(result))
+        values = (student.key, lesson, msgspec.json.encode(_format_result(result)))
         self._connection.execute("REPLACE INTO results VALUES (?, ?, ?)", values)
 
     def remove_results(self, student: Student, lessons: list[str]) -> None:
@@ -119,6 +122,18 @@ class LockedStore:
         """Return whether `mark_replaceable` was called with this content."""
         query = "SELECT 1 FROM written_files WHERE hash = ?"
         return self._connection.execute(query, (_hash(content),)).fetchone() is not None
+
+
+def _format_result(result: LessonResult) -> dict[str, Any]:
+    """Return the fields to store, where a problem is its text."""
+    newer = result.newer and _format_result(result.newer)
+    return asdict(result) | {"problems": list(map(str, result.problems)), "newer": newer}
+
+
+def _parse_result(fields: dict[str, Any]) -> LessonResult:
+    newer = _parse_result(fields["newer"]) if fields.get("newer") else None
+    problems = list(map(parse_problem, fields["problems"]))
+    return msgspec.convert(fields | {"problems": problems, "newer": newer}, LessonResult)
 
 
 def _hash(content: bytes) -> str:

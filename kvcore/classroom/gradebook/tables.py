@@ -12,6 +12,7 @@ from kvcore.classroom.gradebook.results import (
 )
 from kvcore.classroom.identity.rosters import ClassList, RosterRow
 from kvcore.classroom.identity.students import IMPORTED, NUMBER_COLUMN, Student, clean_id
+from kvcore.classroom.problems import Problem, ProblemKind
 from kvcore.classroom.sheets.roster_files import SET_SCORES_COLUMN
 from kvcore.classroom.sheets.spreadsheets import Numeral, TableRow, is_numeral
 
@@ -47,7 +48,7 @@ def build_table(
     for student in sorted(students, key=lambda it: (it.name.casefold(), it.key)):
         points = list_points(results.get(student, {}), exercises)
         row: list[str | float] = [clean_id(student.name), *points, round(sum(points), 3)]
-        row += [len(points), statuses.get(student, "absent")]
+        row += [len(points), statuses.get(student, ProblemKind.ABSENT.value)]
         row += [cells.get(student, "") for cells in optional.values()]
         listed = class_list.own_rows.get(student)
         table.append([*row, *(_list_own_cells(listed) if listed else [""] * len(own_columns))])
@@ -98,10 +99,12 @@ def format_status(
 ) -> str:
     """Return a student's problems in these lessons, or "ok"."""
     problems = [
-        problem
+        str(problem)
         for lesson in lessons
         for problem in (
-            own[lesson].list_problems(lesson) if lesson in own else [f"{lesson}: missing"]
+            own[lesson].list_problems(lesson)
+            if lesson in own
+            else [Problem(ProblemKind.MISSING, lesson)]
         )
     ]
     cleaned = map(_clean_text, dict.fromkeys([*problems, *more]))

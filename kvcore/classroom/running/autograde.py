@@ -30,6 +30,7 @@ from nbclient.exceptions import DeadKernelError
 from nbclient.util import run_sync
 from nbformat.v4 import new_code_cell, new_notebook
 
+from kvcore.classroom.problems import Problem, ProblemKind
 from kvcore.classroom.running import build_ids, scoring
 from kvcore.classroom.running.copying import shows_solutions
 from kvcore.classroom.running.jobs import MAX_ERRORS, GradingJob, GradingReport
@@ -44,7 +45,7 @@ _POLL_SECONDS = 0.1
 _TIMEOUT_ERROR = "CellTimeoutError: "
 _SCORING = f"__import__({scoring.__name__!r}, fromlist=['*'])"  # binds no name in the notebook
 _IMPORT_ERROR = re.compile("ImportError|ModuleNotFoundError|FileNotFoundError")
-_USES_SOLUTIONS = "uses solutions"
+_USES_SOLUTIONS = Problem(ProblemKind.USES_SOLUTIONS)
 
 # On Windows, pyzmq warns that it starts a helper thread.
 warnings.filterwarnings("ignore", "Proactor event loop", RuntimeWarning)
@@ -146,7 +147,7 @@ class NotebookGrading:
                 self._run_cells()
                 report.problems.update(self._find_unseen_work())
             except DeadKernelError:
-                report.problems.add("crashed")
+                report.problems.add(Problem(ProblemKind.CRASHED))
             finally:
                 kill_all(list_descendants(psutil.Process()))
             report.is_final = True
@@ -221,11 +222,11 @@ class NotebookGrading:
         self._check_counts.clear()
         error = self._runner.run_cell(source, self._job.time_limit * _CELL_TIME_SHARE)
         if error == _TIMEOUT_ERROR:
-            report.problems.add("cell interrupted")
+            report.problems.add(Problem(ProblemKind.CELL_INTERRUPTED))
         if index not in self._edited:
             return error
         if _IMPORT_ERROR.match(error):
-            report.problems.add("import error")
+            report.problems.add(Problem(ProblemKind.IMPORT_ERROR))
         report.errors.pop(index, None)
         if error and len(report.errors) < MAX_ERRORS:
             report.errors[index] = error
@@ -243,11 +244,11 @@ class NotebookGrading:
                 self._failed.add(key)
         self._unscored.clear()
 
-    def _find_unseen_work(self) -> Iterator[str]:
+    def _find_unseen_work(self) -> Iterator[Problem]:
         """Yield the reasons to suspect that a score is lower than the student's work deserves."""
         inconclusive = self._failed | {key for key, it in self._notes.items() if it.is_inconclusive}
         if not inconclusive and not any(it.is_attempted for it in self._notes.values()):
-            yield "no answers"
+            yield Problem(ProblemKind.NO_ANSWERS)
         for key, notes in self._notes.items():
             if notes.score == 1:
                 continue
@@ -256,11 +257,11 @@ class NotebookGrading:
                 i in self._report.errors or not self._cells[i].is_code for i in answers
             )
             if key in inconclusive:
-                yield f"{key} inconclusive"
+                yield Problem(ProblemKind.INCONCLUSIVE, subject=key)
             elif has_failed or (answers and not notes.is_attempted):
-                yield f"{key} not run"
+                yield Problem(ProblemKind.NOT_RUN, subject=key)
             if _IMPORT_ERROR.search(notes.verdict):
-                yield "import error"
+                yield Problem(ProblemKind.IMPORT_ERROR)
 
 
 def _defines(cell: SubmittedCell, names: tuple[str, ...]) -> bool:

@@ -7,12 +7,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from kvcore.classroom.problems import BoundedText, Problem
 from kvcore.classroom.submissions import SubmittedLesson
 from kvcore.structs import FrozenStruct
 
 MAX_ERRORS = 50
-MAX_TEXT_CHARACTERS = 2_000
-_Text = Annotated[str, Meta(max_length=MAX_TEXT_CHARACTERS)]
 
 
 class GradingJob(FrozenStruct):
@@ -32,7 +31,7 @@ class GradingReport(Struct):
         scores: The best score of each exercise, from 0 to 1.
         verdicts: The check's text for each of these scores.
         errors: The exception of each edited cell that failed, by the cell's index.
-        problems: Reasons to review the result, such as "timeout".
+        problems: Reasons to review the result, without the lesson.
         build_id: The student ID that selected lesson 13's builds for these scores. It is "" if
             the student used none, and None if no answer depends on an ID.
         is_final: Whether the job has ended by itself.
@@ -40,9 +39,9 @@ class GradingReport(Struct):
     """
 
     scores: dict[str, Annotated[float, Meta(ge=0, le=1)]] = {}
-    verdicts: dict[str, _Text] = {}
-    errors: Annotated[dict[int, _Text], Meta(max_length=MAX_ERRORS)] = {}
-    problems: Annotated[set[_Text], Meta(max_length=MAX_ERRORS)] = set()
-    build_id: _Text | None = None
+    verdicts: dict[str, BoundedText] = {}
+    errors: Annotated[dict[int, BoundedText], Meta(max_length=MAX_ERRORS)] = {}
+    problems: Annotated[set[Problem], Meta(max_length=MAX_ERRORS)] = set()
+    build_id: BoundedText | None = None
     is_final: bool = False
     has_failed: bool = False

@@ -21,12 +21,13 @@ import msgspec
 
 from kvcore.classroom.fingerprint import KVCORE, KVCOURSE, hash_checks
 from kvcore.classroom.messages import print_message
+from kvcore.classroom.problems import MAX_TEXT_CHARACTERS, Problem, ProblemKind
 from kvcore.classroom.running.confinement import (
     list_library_folders,
     list_readable_paths,
     read_landlock_version,
 )
-from kvcore.classroom.running.jobs import MAX_TEXT_CHARACTERS, GradingJob, GradingReport
+from kvcore.classroom.running.jobs import GradingJob, GradingReport
 from kvcore.cluster.docker import engine
 from kvcore.cluster.local.watchdog import CleanupProcess, Watchdog
 from kvcore.cluster.programs import environment
@@ -100,7 +101,8 @@ def _probe(confinement: tuple[str, ...]) -> tuple[str, ...]:
         report = _run_in_process(confinement, {}, None)
     if not report.has_failed:
         return confinement
-    print_message("Python can't start under Landlock here, so it is not used.", report.problems)
+    causes = map(str, report.problems)
+    print_message("Python can't start under Landlock here, so it is not used.", causes)
     return _UNCONFINED
 
 
@@ -207,7 +209,7 @@ def _run_in_container(client: Any, image: str, job: GradingJob) -> GradingReport
         report = _parse_output(container.logs()[-_MAX_OUTPUT_BYTES:], is_late=is_late)
         container.reload()
         if container.attrs["State"]["OOMKilled"]:
-            report.problems.add("out of memory")
+            report.problems.add(Problem(ProblemKind.OUT_OF_MEMORY))
         return report
 
 
@@ -282,8 +284,8 @@ def _parse_output(output: bytes, *, is_late: bool) -> GradingReport:
             last_error = line
     report.has_failed = not report.scores if is_late else not report.is_final
     if is_late:
-        report.problems.add("timeout")
+        report.problems.add(Problem(ProblemKind.TIMEOUT))
     elif not report.is_final:
-        problem = f"kernel error ({last_error.decode(errors='replace') or 'killed'})"
-        report.problems.add(problem[:MAX_TEXT_CHARACTERS])
+        cause = last_error.decode(errors="replace")[:MAX_TEXT_CHARACTERS] or "killed"
+        report.problems.add(Problem(ProblemKind.KERNEL_ERROR, detail=cause))
     return report

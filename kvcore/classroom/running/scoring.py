@@ -15,8 +15,8 @@ from pathlib import Path
 import msgspec
 
 import kvcore.lab
+from kvcore.classroom.problems import MAX_TEXT_CHARACTERS
 from kvcore.classroom.running.build_ids import PER_STUDENT_EXERCISES, grade_with_ids
-from kvcore.classroom.running.jobs import MAX_TEXT_CHARACTERS
 from kvcore.cluster.notebook.shell import running_ipython
 from kvcore.lab.checks.answer_output import AnswerOutput
 from kvcore.lab.checks.answers import right_answers
