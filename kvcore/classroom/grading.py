@@ -3,12 +3,13 @@
 import hashlib
 import sys
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
-from multiprocessing.pool import ThreadPool
+from multiprocessing import TimeoutError as PoolTimeoutError
+from multiprocessing.pool import IMapIterator, ThreadPool
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeAlias
+from typing import TypeAlias, TypeVar
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -37,7 +38,9 @@ from kvcore.classroom.submissions import (
 from kvcore.structs import FrozenStruct
 
 _Runner: TypeAlias = Callable[[GradingJob], GradingReport]
+_T = TypeVar("_T")
 
+_POLL_SECONDS = 0.1
 _MAX_NAMED_FILES = 3
 
 
@@ -111,7 +114,9 @@ def _grade_submissions(path: Path, book: Gradebook, stack: ExitStack) -> list[st
         # Unlike an executor, this pool doesn't delay Ctrl-C. Each job's watchdog then cleans up.
         with ThreadPool(options.jobs) as pool:
             grade = partial(_grade_work, lessons=book.lessons, options=options, run=run)
-            for student, results, feedback in pool.imap_unordered(grade, graded):
+            finished = pool.imap_unordered(grade, graded)
+            for _ in graded:
+                student, results, feedback = _wait_for_next(finished)
                 book.record(student, results, feedback)
                 keys = (key for key, it in results.items() if it.stage is GradingStage.FAILED)
                 faults += [f"{student.label}: the grader failed in {it}. {advice}" for it in keys]
@@ -119,6 +124,12 @@ def _grade_submissions(path: Path, book: Gradebook, stack: ExitStack) -> list[st
         if book.unreached:
             _report_stop(book)
     return faults
+
+
+def _wait_for_next(results: "IMapIterator[_T]") -> _T:
+    while True:  # on Windows, Python before 3.14 handles Ctrl-C only between the attempts
+        with suppress(PoolTimeoutError):
+            return results.next(_POLL_SECONDS)
 
 
 def _report_stop(book: Gradebook) -> None:
@@ -151,7 +162,7 @@ def _read_work(handin: Handin, lessons: list[str]) -> _StudentWork:
             own = [Problem(ProblemKind.PENDING)]
         results[key] = LessonResult(
             stage,
-            dict.fromkeys(list_lesson_exercises(lesson), 0.0),
+            dict.fromkeys(list_lesson_exercises(key), 0.0),
             [*problems, *(replace(it, lesson=key) for it in own)],
             describe_checks(),
             work=work,

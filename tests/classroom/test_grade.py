@@ -11,9 +11,9 @@ import nbformat
 import pytest
 
 from kvcore.classroom.running.jobs import GradingJob
-from kvcore.classroom.submissions import SubmittedLesson, list_lesson_exercises
+from kvcore.classroom.submissions import SubmittedLesson, list_graded_lessons
 from kvcore.lab.checks.answers import right_answers
-from kvcore.lessons import find_lesson, lessons, number
+from kvcore.lessons import find_lesson, number
 from kvcourse.exercises.lesson13_testing.builds import find_build
 from tests.support.submissions import (
     LESSON,
@@ -154,7 +154,7 @@ def test_endless_cell_is_interrupted_and_later_answers_count(monkeypatch):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("lesson", list(filter(list_lesson_exercises, lessons())), ids=number)
+@pytest.mark.parametrize("lesson", list_graded_lessons().values(), ids=number)
 def test_solved_lesson_gets_full_marks_and_blank_one_zero(lesson, monkeypatch):
     monkeypatch.setenv("KVCOURSE_TIMEOUT_FACTOR", "10")
     solved = read_solved_cells(lesson)

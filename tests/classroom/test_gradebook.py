@@ -1,11 +1,13 @@
 """The store of results, the files that are generated from it, and the import of older tables."""
 
+import _thread
 import json
 import os
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from threading import Event
 
 import pytest
 
@@ -151,6 +153,27 @@ def test_failure_of_docker_replaces_nothing(monkeypatch):
     assert read_table("total", "status") == [("2", "b1: newer work pending"), ("0", "b1: pending")]
 
 
+def test_ctrl_c_does_not_wait_for_the_running_job(monkeypatch):
+    def interrupt(job):
+        _thread.interrupt_main()  # as on Windows, this doesn't end the wait for a lock
+        waits.append(stopped.wait(60))
+
+    stopped, waits = Event(), []
+    write({"ada.zip": WORK})
+    monkeypatch.setattr(fake_grader, "run_job", interrupt)
+    assert (app(["grade", "class", "--lesson=b1"]), waits) == (130, [])
+    stopped.set()
+
+
+def test_regrade_names_a_dropped_seed(capsys):
+    write({"ada.zip": WORK})
+    grade("class", "--seed=7", "--seed=8")
+    grade("class", "--seed=9", "--seed=8", "--seed=7")
+    assert "--seed" not in capsys.readouterr().err
+    grade("class", "--seed=8")
+    assert "b1: the earlier result had --seed 9 --seed 7, and" in capsys.readouterr().err
+
+
 def test_names_the_results_of_other_checks(monkeypatch, capsys):
     write({"ada.zip": WORK, "bob.zip": WORK})
     grade()
@@ -211,6 +234,11 @@ def test_standard_output_equals_the_table_and_stores_nothing(capsys):
     assert read_files() == before
     grade("class", "--jobs=2")
     assert capsys.readouterr().out == Path("grades.csv").read_text("utf-8")
+
+
+def test_status_of_a_long_file_name_can_be_read_again():
+    write({"ada.zip": pack({"a" * 3000 + ".pdf": ""})})
+    assert grade() == grade() == [("ada", "0", f"unreadable (ada.zip/{'a' * 180}; b1: missing")]
 
 
 def test_status_fits_in_a_cell():
@@ -308,6 +336,7 @@ def test_import_keeps_rows_with_the_same_id():
     ("old", "new", "cause"),
     [
         ("0.667", "667", "0012: 03a is '667'"),
+        ("0.667", "", "0012: 03a is ''"),
         ("0012", "2.0270E+17", "the ID '2.0270E+17'"),
         ("#2", "2", "the ID 'li 2'"),
         ("0012", "12", "dropped the leading zeros"),

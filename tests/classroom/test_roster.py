@@ -2,8 +2,10 @@
 
 import csv
 import os
+import re
 from datetime import UTC, date, datetime
 from pathlib import Path
+from zipfile import ZipFile
 
 import pytest
 from openpyxl import Workbook, load_workbook
@@ -249,6 +251,41 @@ def test_workbook_keeps_the_value_of_a_percentage(number_format, value, expected
     assert value in list(load_workbook("grades.xlsx").active.values)[1]
 
 
+@pytest.mark.parametrize(
+    ("value", "merged", "cause"),
+    [
+        ("=3+4", "E8:F9", "C4 has a formula without a value"),
+        (7, "B3:B4", "B3:B4 is merged"),
+        (7, "A2:B2", "A2:B2 is merged"),
+        (7, "E8:F9", None),
+    ],
+)
+def test_workbook_loses_no_cell(capsys, value, merged, cause):
+    rows = [["Winter"], ["student", "team", "oral"], ["ada", "red", 5], ["bo", "red", value]]
+    workbook = save_workbook(notes=[["=1+1"]], list=[*rows, ["Total", None, "=SUM(C3:C4)"]])
+    for cells in ("A1:C1", "A5:B5", merged):
+        workbook["list"].merge_cells(cells)
+    workbook.save("roster.xlsx")
+    write({"ada.zip": WORK})
+    if cause:
+        assert f":\n  {cause}" in refuse(capsys, "class", "--roster=roster.xlsx")
+    else:
+        grade("class", "--roster=roster.xlsx")
+        assert read_table("team", "oral") == [("red", "5"), ("red", "7")]
+
+
+@pytest.mark.parametrize(("kind", "value"), [("n", "7"), ("str", "A"), ("str", "")])
+def test_formula_gives_its_saved_value(kind, value):
+    save_workbook(list=[["student", "oral"], ["ada", "=C1"]])
+    with ZipFile("roster.xlsx") as archive:
+        files = {name: archive.read(name) for name in archive.namelist()}
+    name, cell = "xl/worksheets/sheet2.xml", f'<c r="B2" t="{kind}"><f>C1</f><v>{value}</v></c>'
+    files[name] = re.sub('<c r="B2".*?</c>', cell, files[name].decode())
+    write({"roster.xlsx": pack(files), "class/ada.zip": WORK}, ".")
+    grade("class", "--roster=roster.xlsx")
+    assert read_table("oral") == [(value,)]
+
+
 def test_platforms_sheet_may_be_a_workbook():
     rows = [[parse_number(it) or it for it in row] for row in csv.reader(CANVAS.splitlines())]
     save_workbook(export=rows)
@@ -295,6 +332,27 @@ def test_own_list_matches_canvass_sis_ids(capsys):
     grade(ROSTER, "--assignment=777")
     expected = [("#1002", ""), ("#1003", "2"), ("#1001", "1"), ("#1004", "3")]
     assert read_table("platform_number", "oral") == expected
+
+
+def test_own_list_matches_canvass_numbers_after_its_sis_ids():
+    write({"roster.csv": CANVAS.replace("1004,d", "1004,1001")}, ".")
+    write({"oral.csv": "student,oral\n1001,1\n#1002,2\n1003,3\n1004,4\n#1009,5\n"}, ".")
+    write(CANVAS_WORK)
+    grade("class", ROSTER, "--assignment=777")
+    grade("--roster=oral.csv")
+    rows = {"#1001": "", "#1002": "2", "#1003": "3", "#1004": "1", "": "4", "#1009": "5"}
+    assert dict(read_table("platform_number", "oral")) == rows
+    write({"kim_1009_8_a.zip": WORK})
+    assert ("kim", "2", "not in Canvas's sheet") in grade("class", "--from=canvas")
+    assert sorted(read_table("platform_number", "oral")) == sorted(rows.items())
+
+
+def test_moodles_number_needs_its_sign():
+    write({"oral.csv": "student,oral\n#71,1\n72,2\n"}, ".")
+    write(moodle("Jo_71", "Al_72"))
+    grade()
+    grade("--roster=oral.csv")
+    assert read_table("student", "oral") == [("72", "2"), ("Al", ""), ("Jo", "1")]
 
 
 def test_earlier_list_does_not_double_the_class(capsys):

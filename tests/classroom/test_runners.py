@@ -34,6 +34,13 @@ def find_processes(argument):
 
 
 @pytest.mark.slow
+def test_finds_the_font_cache_in_a_folder_with_an_accent(tmp_path, monkeypatch):
+    monkeypatch.setenv("MPLCONFIGDIR", str(tmp_path / "José"))
+    monkeypatch.setenv("PYTHONIOENCODING", "cp1252")  # as for a pipe on Windows
+    assert runners._fill_caches.__wrapped__()
+
+
+@pytest.mark.slow
 @pytest.mark.skipif(not LANDLOCK, reason="needs Landlock")
 def test_job_reaches_only_its_own_folder(tmp_path, monkeypatch):
     monkeypatch.setenv("API_TOKEN", "secret")

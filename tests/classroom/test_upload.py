@@ -1,6 +1,7 @@
 """Which marks reach the sheet to upload."""
 
 import os
+import shlex
 from pathlib import Path
 
 import pytest
@@ -10,11 +11,13 @@ from tests.support.fake_grader import (
     BLANK,
     HALF,
     NAME,
+    REMOVED,
     WORK,
     build_notebook,
     grade,
     interrupt_after,
     pack,
+    read_files,
     read_table,
     refuse,
     write,
@@ -36,12 +39,9 @@ def test_regrading_one_lesson_still_totals_the_assignment(capsys):
     marks = {1001: 3.33, 1002: 6.67, 1003: 6.67}
     assert read_marks() == marks
     assert "First review the status of: oneiljosé #1001, liwei #1002" in capsys.readouterr().err
-    for arguments in (
-        ["class", "--student=#1001", "--lesson=b1"],
-        ["class", "--lesson=00"],
-        ["class"],
-        [],
-    ):
+    grade("class", "--student=#1001", *QUIZ)
+    assert read_marks() == {1001: 3.33}
+    for arguments in (["class", "--lesson=00"], ["class"], []):
         assert app(["grade", *arguments, *QUIZ]) == 0
         assert read_marks() == marks
     assert Path("grades.csv").read_text("utf-8").startswith("student,00a,b1a,b1b,total")
@@ -72,15 +72,87 @@ def test_lesson_in_which_a_student_was_never_graded_is_no_zero(capsys):
     assert "#1002: they were never graded in lesson 00" in capsys.readouterr().err
     write({"mail.zip": WORK}, ".")
     grade("mail.zip", "--student=#1002", *QUIZ)
-    assert read_marks() == {1004: 6.67}
+    assert read_marks() == {}
 
 
-def test_names_lessons_that_may_be_a_slip(capsys):
+@pytest.mark.parametrize("options", [[], ["--student=#1001"]])
+def test_unknown_assignment_needs_its_lessons(capsys, options):
     grade("class", ROSTER, "--assignment=777")
-    assert app(["grade", "class", *QUIZ]) == 0
-    messages = capsys.readouterr().err
-    assert "That is the whole course" in messages
-    assert "Assignment 777 has the same results in lesson b1" in messages
+    before = read_files()
+    assert app(["grade", "class", *QUIZ, *options]) == 1
+    assert "Pass each of them as --lesson" in capsys.readouterr().err
+    assert read_files() == before
+
+
+def test_names_an_assignment_that_shares_a_lesson(capsys):
+    grade("class", ROSTER, "--assignment=777")
+    grade("class", *QUIZ)
+    assert "Assignment 777 has the same results in lesson b1" in capsys.readouterr().err
+
+
+@pytest.mark.skipif(os.name == "nt", reason="splits a command as a POSIX shell does")
+@pytest.mark.parametrize(
+    ("arguments", "marks"),
+    [
+        (["class", "--student=a"], {1001: 5}),
+        (["--student=a", "--set-score=b1b=1", "--reason=Appeal"], {1001: 10}),
+        (["--forget=a"], {}),
+    ],
+)
+def test_sheet_for_one_student_has_no_classmate(capsys, arguments, marks):
+    write({"week $1.csv": CANVAS}, ".")
+    grade("class", *QUIZ)
+    grade(*arguments, "--roster=week $1.csv", "--assignment=Quiz")
+    assert read_marks() == marks
+    *_, limit, command = capsys.readouterr().err.splitlines()
+    assert "only for oneiljosé #1001. Upload it before the next run" in limit
+    assert app(shlex.split(command.partition("overwrites penalties on Canvas: kvcore")[2])) == 0
+    assert read_marks() == marks | {1002: 10, 1003: 10}
+
+
+def test_removed_exercise_and_its_set_scores_count_for_nobody(monkeypatch, capsys):
+    grade("class", *QUIZ)
+    for student in ("#1002", "#1004"):  # the second is absent
+        grade(f"--student={student}", "--set-score=b1b=0.5", "--reason=Unclear")
+    before = read_table("total", "possible", "status", "set_scores")
+    monkeypatch.setenv(REMOVED, "b1b")
+    grade("class", *QUIZ)
+    assert "b1b: 0.5 -> none" in capsys.readouterr().err
+    assert read_marks() == {1001: 10, 1002: 10, 1003: 10}
+    assert read_table("possible", "status") == [*[("1", "ok")] * 3, ("1", "b1: missing")]
+    monkeypatch.delenv(REMOVED)
+    grade("class", *QUIZ)
+    assert read_table("total", "possible", "status", "set_scores") == before
+
+
+def test_results_with_different_exercises_get_no_sheet(monkeypatch, capsys):
+    monkeypatch.setenv(REMOVED, "b1b")
+    grade("class", *QUIZ)
+    monkeypatch.delenv(REMOVED)
+    grade(*QUIZ)  # all were graded alike
+    assert read_marks() == {1001: 10, 1002: 10, 1003: 10}
+
+    assert app(["grade", "class", "--student=#1002", *QUIZ]) == 1
+    assert "b1, which now has b1a, b1b: liwei #1003, oneiljosé #1001" in capsys.readouterr().err
+    assert read_marks() is None
+    table = read_table("b1b", "total", "possible")[:3]
+    assert table == [("1", "2", "2"), ("", "1", "1"), ("", "1", "1")]
+    assert "without b1b" in refuse(capsys, "--student=a", "--set-score=b1b=1", "--reason=Appeal")
+
+    Path("grades.sqlite").unlink()
+    Path("grades.xlsx").unlink()
+    assert app(["grade"]) == 0
+    assert read_table("b1b", "total", "possible")[:3] == table
+
+
+@pytest.mark.parametrize(("old", "is_named"), [("", True), ("2.50", True), ("0.00", False)])
+def test_names_the_zeros_that_moodle_may_ignore(capsys, old, is_named):
+    write({"roster.csv": MOODLE.replace("No submission,2.50", f"Submitted,{old}")}, ".")
+    write(moodle("Al Roe_72", work=pack({NAME: build_notebook()})), "moodle")
+    write(moodle("Jo ONeil Li_71"), "moodle")
+    grade("moodle", ROSTER)
+    assert read_marks() == {71: 2.5, 72: 0}
+    assert ("by hand for: Al Roe #72.\n" in capsys.readouterr().err) == is_named
 
 
 def test_moodles_output_is_one_assignment(capsys):
@@ -197,11 +269,12 @@ def test_table_that_is_open_in_excel_leaves_no_stale_sheet(monkeypatch, capsys, 
     assert read_marks()[1001] == 10
 
 
-@pytest.mark.parametrize(("old", "is_points"), [("complete", False), ("B+", False), ("N/A", True)])
-def test_canvass_assignment_must_be_in_points(capsys, old, is_points):
+# Canvas exports a GPA scale as letters, but Complete/Incomplete as full points or 0.
+@pytest.mark.parametrize(("old", "has_sheet"), [("B+", False), ("10.00", True), ("N/A", True)])
+def test_says_that_canvass_assignment_must_be_in_points(capsys, old, has_sheet):
     write({"roster.csv": CANVAS.replace("8.00", old)}, ".")
-    assert app(["grade", "class", "--lesson=b1", *QUIZ]) == (not is_points)
-    assert (read_marks() is not None, read_table("total")[0]) == (is_points, ("2",))
+    assert app(["grade", "class", "--lesson=b1", *QUIZ]) == (not has_sheet)
+    assert (read_marks() is not None, read_table("total")[0]) == (has_sheet, ("2",))
     assert "must be Points" in capsys.readouterr().err
 
 

@@ -17,14 +17,17 @@ from pathlib import Path
 
 import msgspec
 
+from kvcore.classroom import submissions
 from kvcore.classroom.gradebook.book import Gradebook
 from kvcore.classroom.running import runners
 from kvcore.classroom.running.jobs import GradingReport
 from kvcore.cli.app import app
+from kvcore.lab.exercise_modules import list_exercise_ids
 from kvcore.lessons import find_lesson
 from tests.support.require import ROOT
 
 KILLED = 9
+REMOVED = "REMOVED_EXERCISE"  # an environment variable, so that it reaches `start_grader`
 STORING_CALLS = ("execute", "write", "replace", "unlink")
 NAME = "build_1_store.ipynb"
 BLANK = find_lesson("b1").read_bytes()
@@ -46,6 +49,10 @@ def run_job(job):
 
 def open_runner(*_, **__):
     return nullcontext(run_job)
+
+
+def list_remaining_exercises():
+    return [it for it in list_exercise_ids() if it != os.environ.get(REMOVED)]
 
 
 def pack(files, method=zipfile.ZIP_DEFLATED):
@@ -119,7 +126,7 @@ if __name__ == "__main__":
         if function.__name__ in STORING_CALLS and next(calls) == int(sys.argv[1]):
             os._exit(KILLED)
 
-    runners.open_runner = open_runner
+    runners.open_runner, submissions.list_exercise_ids = open_runner, list_remaining_exercises
     import kvcore.classroom.grading  # noqa: F401 - or imports would count as calls
 
     sys.setprofile(die_on_schedule)

@@ -35,6 +35,7 @@ class Gradebook:
         assignment: The lessons that the platform's sheet totals, or [] if there are none.
         lessons: Those that this run grades.
         related_lessons: These, and the others that a sheet totals with them.
+        student: The one whom `--student` or `--forget` names, if any.
         skipped: The students whose number has another name in the roster, each with that name.
         unreached: The students whose work this run has yet to record.
         edited_feedback: The files that someone edited while the grader was running.
@@ -48,6 +49,7 @@ class Gradebook:
         self.assignment: list[str] = []
         self.lessons: list[str] = []
         self.related_lessons: set[str] = set()
+        self.student: Student | None = None
         self.skipped: dict[Student, str] = {}
         self.unreached: list[Student] = []
         self.edited_feedback: list[Path] = []
@@ -101,6 +103,7 @@ class Gradebook:
                 self._commit(store, notes)
                 return
             student, changed, changes = change_scores(store, options)
+            self.student = student
             files = {
                 lesson: self._choose_feedback(store, student, lesson, result)
                 for lesson, result in changed.items()
@@ -141,7 +144,7 @@ class Gradebook:
         wanted = self.options.student
         if wanted and handins:
             handin, former = resolve_student(handins[0], wanted, store.read_class_list())
-            handins = [handin]
+            handins, self.student = [handin], handin.student
             if former:
                 store.save_student(handin.student, former)
         self.skipped = check_identities(
@@ -197,7 +200,7 @@ class Gradebook:
                     reason = _explain_refusal(lesson, new, merged)
                     notes.append(f"{lesson}: kept the earlier result, because {reason}")
                 else:
-                    notes += _describe_changes(old, new)
+                    notes += _describe_changes(lesson, old, new)
                     earlier = self._find_feedback(store, old)
                     file = self._locate_feedback(student, lesson) or earlier
                     if file and earlier and _is_renamed(earlier.parent, file.parent):
@@ -223,6 +226,7 @@ class Gradebook:
         lessons = [key for key in self.lessons or own if key in own]
         if not student or not lessons:
             raise GradingError(f"There are no such results of {wanted}.")
+        self.student = student
         store.remove_results(student, lessons)
         notes = [f"Removed these results of {student.label}:"]
         for old in map(own.__getitem__, lessons):
@@ -275,15 +279,21 @@ def _explain_refusal(lesson: str, new: LessonResult, kept: LessonResult) -> str:
     return f"this run gave {format_status({lesson: new}, [lesson])!r}."
 
 
-def _describe_changes(old: LessonResult, new: LessonResult) -> list[str]:
+def _describe_changes(lesson: str, old: LessonResult, new: LessonResult) -> list[str]:
     notes = []
     for key, score in new.scores.items():
         change = f"{key}: {old.scores.get(key, 0):g} -> {score:g}"
         if old.scores.get(key, 0) == score:
             continue
-        if key in old.set_scores:
+        if set_score := old.set_scores.get(key):
             advice = "Set it again, or pass --withdraw-score."
-            notes.append(f"{change}, but your set score of {old.points[key]:g} counts. {advice}")
+            notes.append(f"{change}, but your set score of {set_score.score:g} counts. {advice}")
         elif old.stage > GradingStage.PENDING:
             notes.append(change)
+    if old.stage > GradingStage.PENDING:
+        notes += [
+            f"{key}: {it:g} -> none" for key, it in old.points.items() if key not in new.scores
+        ]
+    if dropped := " ".join(f"--seed {it}" for it in old.seeds if it not in new.seeds):
+        notes.append(f"{lesson}: the earlier result had {dropped}, and this one doesn't.")
     return notes

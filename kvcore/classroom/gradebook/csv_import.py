@@ -67,11 +67,11 @@ def import_grades(file: Path, store: LockedStore) -> list[str]:
         student = _choose_student(row, taken)
         if student.name != row["student"]:
             notes.append(f"{row['student']} had another row, which is now {student.name}.")
-        scores = {key: parse_number(row[key]) or 0.0 for key in exercises}
+        scores = {key: parse_number(row[key]) or 0.0 for key in exercises if row[key]}
         if row["total"].replace(",", ".") != f"{round(sum(scores.values()), 3):g}":
             notes.append(f"The edited total of {student.label}, {row['total']}, stays only there.")
         store.save_student(student)
-        for lesson, keys in group_by(exercises, lambda key: key[:2]).items():
+        for lesson, keys in group_by(scores, lambda key: key[:2]).items():
             result = _build_result(lesson, {key: scores[key] for key in keys}, row["status"])
             store.save_result(student, lesson, result)
     return notes
@@ -83,9 +83,11 @@ def _check_damage(file: Path, records: list[dict[str, str]], exercises: list[str
         name, number = row["student"], row.get(NUMBER_COLUMN, "")
         if not name or is_reformatted_id(name) or not re.fullmatch(r"(#\d+)?", number):
             damage.append(f"the ID {f'{name} {number}'.strip()!r}")
+        # A cell is empty if the student was graded without that exercise.
+        filled = [key for key in exercises if row[key]]
         damage += [
             f"{name}: {key} is {row[key]!r}, but a score is from 0 to 1"
-            for key in exercises
+            for key in (filled if row["possible"] == str(len(filled)) else exercises)
             if (score := parse_number(row[key])) is None or not 0 <= score <= 1
         ]
     if damage:

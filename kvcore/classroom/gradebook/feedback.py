@@ -87,8 +87,8 @@ def _fill_in_scores(cells: FeedbackCells, result: LessonResult) -> FeedbackCells
             cell.source = score + cell.source[heading.end() :]
     reasons = [
         f"Exercise {key} counts as {it.score:g} of 1, instead of the check's "
-        f"{result.scores.get(key, 0):g}. The reason:\n{_quote(it.reason)}"
-        for key, it in sorted(result.set_scores.items())
+        f"{result.scores[key]:g}. The reason:\n{_quote(it.reason)}"
+        for key, it in sorted(result.counted_set_scores.items())
     ]
     added = [new_markdown_cell("\n\n".join([_SET_SCORES, *reasons]))] if reasons else []
     return [summary, *added, *cells]

@@ -1,6 +1,7 @@
 """End a run: write the tables and the sheet to upload, and say what to check."""
 
 import sys
+from pathlib import Path
 
 from kvcore.classroom.fingerprint import describe_checks
 from kvcore.classroom.gradebook.assignments import UNKNOWN_ASSIGNMENT
@@ -10,10 +11,11 @@ from kvcore.classroom.gradebook.results import ClassResults, GradingStage
 from kvcore.classroom.gradebook.store import LockedStore, lock_store
 from kvcore.classroom.gradebook.tables import build_table
 from kvcore.classroom.gradebook.upload import build_upload
-from kvcore.classroom.identity.rosters import ClassList
+from kvcore.classroom.identity.rosters import ClassList, Roster
+from kvcore.classroom.identity.students import CANVAS
 from kvcore.classroom.messages import GradingError, print_message
 from kvcore.classroom.sheets.spreadsheets import format_csv, format_workbook
-from kvcore.classroom.submissions import list_graded_lessons
+from kvcore.portable import quote
 
 
 def write_reports(book: Gradebook, *, is_finished: bool) -> None:
@@ -77,10 +79,11 @@ def _write_upload(
 ) -> None:
     file, roster = book.files.upload, book.roster
     if roster and book.assignment:
-        sheet = build_upload(results, class_list, book.assignment, book.skipped)
+        sheet = build_upload(results, class_list, book.assignment, book.skipped, book.student)
         write_table(store, file, format_csv(sheet.rows))
-        print_message(f"Upload {file.name} to {roster.source}. {sheet.summary}", sheet.notes)
-        _report_lessons(store.read_assignments(), roster.assignment, book.assignment)
+        notes = [*sheet.notes, *_describe_limit(book, roster)]
+        print_message(f"Upload {file.name} to {roster.source}. {sheet.summary}", notes)
+        _report_shared_lessons(store.read_assignments(), roster.assignment, book.assignment)
     elif roster and roster.assignment:
         if not (book.options.student or book.options.forget):  # the sheet was the run's purpose
             raise GradingError(UNKNOWN_ASSIGNMENT)
@@ -90,9 +93,24 @@ def _write_upload(
         print_message(f"{removal}For a sheet to upload, pass the platform's sheet as --roster.")
 
 
-def _report_lessons(assignments: dict[str, list[str]], own: str, lessons: list[str]) -> None:
-    if lessons == list(list_graded_lessons()):
-        print_message("That is the whole course. For less, pass --change-lessons and --lesson.")
+def _describe_limit(book: Gradebook, roster: Roster) -> list[str]:
+    """If the sheet is for one student, say so, and how to get the class's."""
+    if not (book.student and book.options.roster):
+        return []
+    command = f"kvcore grade --roster {_quote_path(book.options.roster)}"
+    command += f" --assignment {roster.assignment}" * (roster.source == CANVAS)
+    command += f" --output {_quote_path(book.files.csv)}"
+    return [
+        f"It is only for {book.student.label}. Upload it before the next run, which removes it.",
+        f"For the whole class's sheet, which overwrites penalties on {roster.source}: {command}",
+    ]
+
+
+def _quote_path(path: Path) -> str:
+    return quote(str(path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path))
+
+
+def _report_shared_lessons(assignments: dict[str, list[str]], own: str, lessons: list[str]) -> None:
     for other in sorted(assignments.keys() - {own}):
         if shared := ", ".join(it for it in assignments[other] if it in lessons):
             advice = "To keep their work apart, give each its own --output."

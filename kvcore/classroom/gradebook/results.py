@@ -66,9 +66,14 @@ class LessonResult(FrozenStruct):
     set_scores: dict[str, SetScore] = field(default_factory=dict)
 
     @property
+    def counted_set_scores(self) -> dict[str, SetScore]:
+        """The set scores, without those of exercises that have been removed."""
+        return {key: it for key, it in self.set_scores.items() if key in self.scores}
+
+    @property
     def points(self) -> dict[str, float]:
         """The scores that count."""
-        return self.scores | {key: it.score for key, it in self.set_scores.items()}
+        return self.scores | {key: it.score for key, it in self.counted_set_scores.items()}
 
     @property
     def latest(self) -> "LessonResult":
@@ -98,8 +103,8 @@ class LessonResult(FrozenStruct):
             problems.append(Problem(ProblemKind.NOT_COUNTED, lesson, detail=self.uncounted))
         return problems + [
             Problem(ProblemKind.CHANGED_BENEATH, lesson, key)
-            for key, it in self.set_scores.items()
-            if it.computed != self.scores.get(key, 0)
+            for key, it in self.counted_set_scores.items()
+            if it.computed != self.scores[key]
         ]
 
     def is_followed_by(self, new: "LessonResult") -> bool:
@@ -167,7 +172,31 @@ NO_RESULT = LessonResult(GradingStage.PENDING, {}, [])
 def list_exercises(results: ClassResults, lessons: Container[str]) -> list[str]:
     """Return the exercises that these lessons had when they were graded."""
     kept = (it for own in results.values() for lesson, it in own.items() if lesson in lessons)
-    return sorted({key for result in kept for key in result.points})
+    return sorted({key for result in kept for key in result.scores})
+
+
+def align_exercises(results: ClassResults) -> ClassResults:
+    """Give results that weren't graded the exercises of those that were.
+
+    A regrade doesn't replace an absent student's result, which could keep a removed exercise alive.
+    """
+    graded: dict[str, set[str]] = {}
+    for own in results.values():
+        for lesson, result in own.items():
+            if result.stage is GradingStage.GRADED:
+                graded.setdefault(lesson, set()).update(result.scores)
+
+    def align(lesson: str, result: LessonResult) -> LessonResult:
+        if result.stage is GradingStage.GRADED or lesson not in graded:
+            return result
+        return replace(
+            result, scores={it: result.scores.get(it, 0) for it in sorted(graded[lesson])}
+        )
+
+    return {
+        student: {lesson: align(lesson, it) for lesson, it in own.items()}
+        for student, own in results.items()
+    }
 
 
 def _count(new: LessonResult, history: LessonResult) -> LessonResult:

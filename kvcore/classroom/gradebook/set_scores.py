@@ -37,13 +37,15 @@ def change_scores(
             [Problem(ProblemKind.MISSING, lesson)],
         )
         old = changed.get(lesson) or results[student].get(lesson, missing)
-        set_scores, computed = dict(old.set_scores), old.scores.get(key, 0)
+        if key not in old.scores:
+            raise GradingError(f"{student.label} was graded without {key}. Regrade them first.")
+        set_scores, computed = dict(old.set_scores), old.scores[key]
         if key in options.set_scores:
             set_scores[key] = SetScore(options.set_scores[key], options.reason, computed)
         elif not set_scores.pop(key, None):
             raise GradingError(f"{student.label} has no set score for {key}.")
         changed[lesson] = new = replace(old, set_scores=set_scores)
-        notes.append(f"{key}: {old.points.get(key, 0):g} -> {new.points.get(key, 0):g}")
+        notes.append(f"{key}: {old.points[key]:g} -> {new.points[key]:g}")
     if options.set_scores:
         notes.append(f"The student sees the reason in their feedback: {options.reason}")
     return student, changed, notes

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict
 
-from kvcore.classroom.gradebook.results import ClassResults, LessonResult
+from kvcore.classroom.gradebook.results import ClassResults, LessonResult, align_exercises
 from kvcore.classroom.identity.rosters import ClassList, Roster
 from kvcore.classroom.identity.students import NAMES, Student
 from kvcore.classroom.messages import GradingError, print_message
@@ -66,7 +66,7 @@ class LockedStore:
 
     def read_class_results(self) -> ClassResults:
         """Return everyone's results."""
-        return {student: self.read_results(student) for student in self._list_students()}
+        return align_exercises({it: self.read_results(it) for it in self._list_students()})
 
     def _list_students(self) -> list[Student]:
         rows = self._connection.execute("SELECT value FROM students")

@@ -46,9 +46,10 @@ def build_table(
         ["student", *exercises, "total", "possible", "status", *optional, *own_columns]
     ]
     for student in sorted(students, key=lambda it: (it.name.casefold(), it.key)):
-        points = list_points(results.get(student, {}), exercises)
-        row: list[str | float] = [clean_id(student.name), *points, round(sum(points), 3)]
-        row += [len(points), statuses.get(student, ProblemKind.ABSENT.value)]
+        points = collect_points(results.get(student, {}), exercises)
+        row: list[str | float] = [clean_id(student.name), *(points.get(it, "") for it in exercises)]
+        row += [round(sum(points.values()), 3), len(points)]
+        row += [statuses.get(student, ProblemKind.ABSENT.value)]
         row += [cells.get(student, "") for cells in optional.values()]
         listed = class_list.own_rows.get(student)
         table.append([*row, *(_list_own_cells(listed) if listed else [""] * len(own_columns))])
@@ -64,16 +65,16 @@ def _list_own_cells(row: RosterRow) -> list[str]:
 
 def _describe_set_scores(own: dict[str, LessonResult]) -> str:
     return "; ".join(
-        f"{key}: {it.score:g} instead of {result.scores.get(key, 0):g} ({it.reason})"
+        f"{key}: {it.score:g} instead of {result.scores[key]:g} ({it.reason})"
         for result in own.values()
-        for key, it in sorted(result.set_scores.items())
+        for key, it in sorted(result.counted_set_scores.items())
     )
 
 
-def list_points(own: dict[str, LessonResult], exercises: list[str]) -> list[float]:
-    """Return a student's score in each exercise."""
+def collect_points(own: dict[str, LessonResult], exercises: list[str]) -> dict[str, float]:
+    """Return a student's score in each exercise, except those that their result doesn't have."""
     points = {key: score for result in own.values() for key, score in result.points.items()}
-    return [points.get(key, 0) for key in exercises]
+    return {key: points.get(key, 0) for key in exercises if key in points or key[:2] not in own}
 
 
 def format_statuses(

@@ -9,14 +9,16 @@ from kvcore.classroom.gradebook.results import (
     LessonResult,
     list_exercises,
 )
-from kvcore.classroom.gradebook.tables import format_statuses, list_points
+from kvcore.classroom.gradebook.tables import collect_points, format_statuses
 from kvcore.classroom.identity.rosters import ClassList, Roster
-from kvcore.classroom.identity.students import CANVAS, Student
+from kvcore.classroom.identity.students import CANVAS, MOODLE, Student
 from kvcore.classroom.messages import GradingError
 from kvcore.classroom.sheets.spreadsheets import TableRow, parse_number
+from kvcore.classroom.submissions import list_lesson_exercises
 from kvcore.structs import FrozenStruct
 
 _EXCUSED = "EX"
+_REFUSAL = "No sheet to upload was written."
 _POINTS = re.compile(rf"(?i)[-\d.,\s]*|{_EXCUSED}|N/A")
 _NEEDS_POINTS = (
     'The assignment\'s "Display Grade as" must be Points. As Complete/Incomplete, Canvas turns any '
@@ -33,51 +35,61 @@ class UploadSheet(FrozenStruct):
 
 
 def build_upload(
-    results: ClassResults, class_list: ClassList, lessons: list[str], skipped: Iterable[Student]
+    results: ClassResults,
+    class_list: ClassList,
+    lessons: list[str],
+    skipped: Iterable[Student],
+    only: Student | None,
 ) -> UploadSheet:
     """Return the platform's sheet with the total of an assignment's `lessons`.
 
     Args:
         skipped: The students of this run whose number has another name in the sheet.
+        only: The student to whom the sheet is limited, if any.
 
     Raises:
         GradingError: The platform would record wrong marks.
     """
     roster, exercises = class_list.sheet, list_exercises(results, lessons)
     assert roster
-    _check_assignment(roster, [it for it in lessons if it not in {key[:2] for key in exercises}])
+    _check_exercises(results, lessons)
+    _check_grade_type(roster)
     counted = {student: own for student, own in results.items() if own.keys() & lessons}
     misnamed = {it.number for it in (*skipped, *class_list.find_misnamed(counted))}
     statuses = format_statuses(results, class_list, lessons)
 
     rows: list[TableRow] = [roster.columns]
-    changed, flagged = [], []
-    unlisted = counted.keys() - class_list.sheet_rows
-    left_out = dict.fromkeys(unlisted, f"not in {roster.source}'s sheet")
-    for student, row in class_list.sheet_rows.items():
-        *cells, old = row.cells
-        if old.upper() == _EXCUSED:
+    changed, zeros, flagged, absent, left_out = [], [], [], [], {}
+    for student in dict.fromkeys([*class_list.sheet_rows, *counted]):
+        if only and student.key != only.key:
+            continue
+        if not (row := class_list.sheet_rows.get(student)):
+            left_out[student] = f"not in {roster.source}'s sheet"
+        elif (old := row.cells[-1]).upper() == _EXCUSED:
             left_out[student] = "excused"
         elif student.number in misnamed:
             left_out[student] = "the submission and the roster have different names"
-        elif student in counted and (reason := _explain_omission(counted[student], lessons)):
+        elif student not in counted:
+            absent.append(student.label)
+        elif reason := _explain_omission(counted[student], lessons):
             left_out[student] = reason
-        elif student in counted:
-            share = sum(list_points(results[student], exercises)) / len(exercises)
-            mark = min(round(share * roster.maximum, 2), roster.maximum)
+        else:
+            points = collect_points(counted[student], exercises).values()
+            mark = min(round(sum(points) / len(points) * roster.maximum, 2), roster.maximum)
             text = f"{mark:.15g}".replace(".", roster.decimal_mark)
-            rows.append([*cells, text])
+            rows.append([*row.cells[:-1], text])
             flagged += [student.label] if statuses[student] != "ok" else []
-            if old and parse_number(old) != mark:
-                changed.append(f"{student.label} ({old} -> {text})")
+            if parse_number(old) != mark:
+                changed += [f"{student.label} ({old} -> {text})"] if old else []
+                zeros += [student.label] if mark == 0 and roster.source == MOODLE else []
 
     summary = (
         f"Students: {len(rows) - 1}. Lessons: {', '.join(lessons)}. "
         f"Points: {len(exercises)}, scaled to {roster.maximum:g}."
     )
-    absent = [it.label for it in class_list.sheet_rows if it not in counted and it not in left_out]
     lists = {
         "It changes these marks": changed,
+        "Moodle 5.3 ignores a mark of 0, so you may have to enter it by hand for": zeros,
         "First review the status of": flagged,
         "It leaves out those without results": absent,
     }
@@ -86,14 +98,36 @@ def build_upload(
     return UploadSheet(rows, summary, [*notes, _describe_import(roster)])
 
 
-def _check_assignment(roster: Roster, ungraded: list[str]) -> None:
-    refusal = "No sheet to upload was written."
-    if ungraded:
-        raise GradingError(f"{refusal} Nobody has been graded in lesson {', '.join(ungraded)}.")
+def _check_exercises(results: ClassResults, lessons: list[str]) -> None:
+    """Stop unless all marks would be shares of the same exercises."""
+    if ungraded := ", ".join(it for it in lessons if not list_exercises(results, [it])):
+        raise GradingError(f"{_REFUSAL} Nobody has been graded in lesson {ungraded}.")
+    cases = []
+    for lesson in lessons:
+        graded = {
+            student.label: sorted(own[lesson].scores)
+            for student, own in results.items()
+            if lesson in own and own[lesson].stage is GradingStage.GRADED
+        }
+        if len(set(map(tuple, graded.values()))) > 1:
+            current = list_lesson_exercises(lesson)
+            outdated = ", ".join(label for label, keys in graded.items() if keys != current)
+            cases.append(f"{lesson}, which now has {', '.join(current) or 'none'}: {outdated}")
+    if cases:
+        raise GradingError(
+            f"{_REFUSAL} The exercises have changed, and these students were graded on earlier "
+            "ones. Regrade them, with --student if their result stays. For one who has left, pass "
+            "--forget and that --lesson.",
+            cases,
+        )
+
+
+def _check_grade_type(roster: Roster) -> None:
+    # Only a GPA scale shows here. Canvas exports the other types, such as letters, as numbers.
     grades = {row.cells[-1] for row in roster.rows if not _POINTS.fullmatch(row.cells[-1])}
     if grades and roster.source == CANVAS:
         raise GradingError(
-            f"{refusal} {_NEEDS_POINTS} The export has these grades:", sorted(grades)
+            f"{_REFUSAL} {_NEEDS_POINTS} The export has these grades:", sorted(grades)
         )
 
 
@@ -107,7 +141,11 @@ def _explain_omission(own: dict[str, LessonResult], lessons: list[str]) -> str:
                 "other work with --student, or set each score of that lesson"
             )
     if not any(result.stage is GradingStage.GRADED for result in known.values()):
-        return "" if any(it.set_scores for it in known.values()) else "no work in these lessons"
+        return (
+            ""
+            if any(it.counted_set_scores for it in known.values())
+            else "no work in these lessons"
+        )
     unread = ", ".join(lesson for lesson in lessons if lesson not in own)
     advice = "Grade one of their submissions in that lesson, or set its scores"
     return unread and f"they were never graded in lesson {unread}. {advice}"

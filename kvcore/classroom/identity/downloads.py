@@ -164,8 +164,9 @@ class Download(FrozenStruct):
                 handins.append(Handin(Student(get_id(own[0])), entry, own))
         for student, names in by_student.items():
             renamed = [
-                ListedFile(PurePosixPath(original, *file.path.parts[1:]), file.open)
-                for entry, name in names
+                ListedFile(PurePosixPath(original, *file.path.parts[1:]), file.open, name.version)
+                # Of two modules with one name, the last counts.
+                for entry, name in sorted(names, key=lambda it: it[1].version)
                 for original in name.files
                 for file in entries[entry]
             ]

@@ -1,5 +1,6 @@
 """The rosters of a class, and which student each of their rows means."""
 
+import re
 from collections.abc import Container, Iterable
 from functools import cached_property
 
@@ -105,17 +106,30 @@ class ClassList:
 
     def _assign_own_rows(self, own_list: Roster) -> dict[Student, RosterRow]:
         by_name = group_by(self._everyone.values(), lambda student: student.name.casefold())
-        rows: dict[Student, RosterRow] = {}
-        for row in own_list.rows:
-            listed = row.student
-            student = self._everyone.get(listed.key)
-            if not student and not listed.number:
-                student = self.find_by_sis_id(listed.name)
-                if not student and len(namesakes := by_name.get(listed.name.casefold(), [])) == 1:
-                    (student,) = namesakes
+        matches = [self._match_id(row.student, by_name) for row in own_list.rows]
+        matched, rows = set(matches), dict[Student, RosterRow]()
+        for row, match in zip(own_list.rows, matches, strict=True):
+            student = match or self._match_number(row.student)
             # A second row for one student, as by their login and by their name, stays apart.
-            rows[student if student and student not in rows else listed] = row
+            is_taken = student in rows or (not match and student in matched)
+            rows[student if student and not is_taken else row.student] = row
         return rows
+
+    def _match_id(self, listed: Student, by_name: dict[str, list[Student]]) -> Student | None:
+        if (student := self._everyone.get(listed.key)) or listed.number:
+            return student
+        namesakes = by_name.get(listed.name.casefold(), [])
+        return self.find_by_sis_id(listed.name) or (namesakes[0] if len(namesakes) == 1 else None)
+
+    def _match_number(self, listed: Student) -> Student | None:
+        """Return the student whose number on the platform stands in the column of IDs."""
+        if listed.number or not re.fullmatch(r"#?[1-9][0-9]*", listed.name):
+            return None
+        if listed.name.startswith("#"):  # their work may arrive later
+            return self._everyone.get(listed.name, replace(listed, number=listed.name))
+        # Moodle counts its participants from 1, so a school's ID could be another student's number.
+        student = self._everyone.get(f"#{listed.name}")
+        return student if student and (self.sheet or student).source == CANVAS else None
 
     def find_by_sis_id(self, text: str) -> Student | None:
         """Return the student with this ID or login at the school."""

@@ -37,7 +37,7 @@ from kvcore.classroom.running.jobs import MAX_ERRORS, GradingJob, GradingReport
 from kvcore.classroom.submissions import SubmittedCell, list_lesson_exercises, parse_cells
 from kvcore.cluster.local.watchdog import kill_all, list_descendants
 from kvcore.lab.checks.exercise import get
-from kvcore.lessons import COURSE, find_lesson, list_added_files, list_examples, locate
+from kvcore.lessons import COURSE, find_lesson, list_added_files, list_examples, locate, number
 from kvcore.portable import choose_kernel_transport
 
 _CELL_TIME_SHARE = 0.2  # of the notebook's time limit, so that one endless cell costs no credit
@@ -110,7 +110,7 @@ class NotebookGrading:
         self._edited = {i: cell for i, cell in enumerate(self._cells) if cell not in self._original}
         self._code = "\n".join(cell.source for cell in self._edited.values() if cell.is_code)
         self._student_ids = build_ids.list_student_ids(self._code, job.student)
-        self._report = GradingReport(dict.fromkeys(list_lesson_exercises(lesson), 0.0))
+        self._report = GradingReport(dict.fromkeys(list_lesson_exercises(number(lesson)), 0.0))
         self._notes = {key: scoring.ScoreNotes(key) for key in self._report.scores}
         self._is_copied = self._shows_solutions()
         self._unscored: set[str] = set()  # exercises whose answers may have changed

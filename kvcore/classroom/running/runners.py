@@ -40,9 +40,9 @@ _WORKER = ("-P", "-m", "kvcore.classroom.running.worker")
 _UNCONFINED = ("0",)  # the worker's arguments after its job
 _PRINT_HASH = "from kvcore.classroom.fingerprint import hash_checks; print(hash_checks())"
 _FILL_CACHES = """
-import compileall, sys, ipykernel.debugger, ipykernel.kernelapp, matplotlib.pyplot, pandas
+import compileall, os, sys, ipykernel.debugger, ipykernel.kernelapp, matplotlib.pyplot, pandas
 for package in sys.argv[1:]: compileall.compile_dir(package, quiet=2)
-print(matplotlib.get_cachedir())
+sys.stdout.buffer.write(os.fsencode(matplotlib.get_cachedir()))
 """
 _BUILD_COMMAND = "docker build -f docker/lab.Dockerfile --build-arg EXTRAS=course,grading -t {} ."
 _INHERITED_VARIABLES = re.compile(

@@ -21,6 +21,7 @@ _Rows: TypeAlias = list[list[str]]
 
 _MAX_BYTES = _MAX_CELLS = 20_000_000
 _MAX_TITLE_ROWS = 20
+_MAX_NAMED_CELLS = 10
 _MAX_COLUMN_WIDTH = 60
 _MAX_DIGITS = 15  # a spreadsheet rounds a longer number
 _ADVICE = 'Save it as "CSV UTF-8" or as .xlsx.'
@@ -38,6 +39,13 @@ class Numeral(str):
     """A number, spelled as it was typed."""
 
     __slots__ = ()
+
+
+class _UnreadableCell(str):
+    """A cell that a spreadsheet shows differently from how it is saved."""
+
+    __slots__ = ("advice",)
+    advice: str
 
 
 class Spreadsheet(FrozenStruct):
@@ -109,6 +117,11 @@ def read_spreadsheet(
     name = max(found, key=lambda it: len(found[it][0]))
     if not is_workbook:
         _check_quotes(file, name)
+    cells = (cell for row in drop_totals(found[name], 0) for cell in row)
+    if advice := [cell.advice for cell in cells if isinstance(cell, _UnreadableCell)]:
+        raise GradingError(
+            f"The grader cannot read these cells of {file}:", advice[:_MAX_NAMED_CELLS]
+        )
     width = max(map(len, found[name]))
     if width * len(found[name]) > _MAX_CELLS:
         raise GradingError(f"{file} has more than 20 million cells.")
@@ -154,20 +167,53 @@ def _read_workbook(file: Path) -> dict[str, _Rows]:
             sheets = load_workbook(content, read_only=True, data_only=True).worksheets
             visible = (sheet for sheet in sheets if sheet.sheet_state == "visible")
             return {sheet.title: _drop_empty(_read_worksheet(file, sheet)) for sheet in visible}
-    except (*READ_ERRORS, LookupError, SyntaxError, TypeError) as error:
+    except (*READ_ERRORS, AttributeError, LookupError, SyntaxError, TypeError) as error:
         raise GradingError(f"{file} is damaged or has a password: {error}. {_ADVICE}") from None
 
 
 def _read_worksheet(file: Path, sheet: Any) -> Iterator[list[str]]:
     sheet.reset_dimensions()  # some programs state them wrongly
-    cells = 0
-    for row in sheet.iter_rows():
+    cells, unreadable = 0, _find_unreadable_cells(sheet)
+    for y, row in enumerate(sheet.iter_rows(), 1):
         if (cells := cells + len(row) + 1) > _MAX_CELLS:
             raise GradingError(f"{file} has more than 20 million cells.")
-        yield ["" if cell.value is None else _spell_cell(cell) for cell in row]
+        texts = list(map(_spell_cell, row))
+        for x, advice in unreadable.get(y, {}).items():
+            texts[x - 1] = cell = _UnreadableCell(texts[x - 1] or "=")  # so the row isn't empty
+            cell.advice = advice
+        yield texts
+
+
+def _find_unreadable_cells(sheet: Any) -> dict[int, dict[int, str]]:
+    """Return advice by row and column. In read-only mode, openpyxl reports neither kind of cell."""
+    from openpyxl.utils import coordinate_to_tuple
+    from openpyxl.xml.functions import iterparse
+
+    advice, filled = {}, set()
+    with sheet._get_source() as source:  # noqa: SLF001
+        for _, element in iterparse(source):
+            if element.tag.endswith("}c") and len(element):
+                filled.add(name := element.get("r"))
+                is_saved = element.findtext("{*}v") or element.get("t") == "str"  # it may be ""
+                if not is_saved and element.find("{*}f") is not None:
+                    advice[name] = (
+                        f"{name} has a formula without a value. Open the file, and save it."
+                    )
+                element.clear()
+            elif element.tag.endswith("}mergeCell"):
+                name = (cells := element.get("ref")).partition(":")[0]
+                if name in filled:
+                    advice[name] = f"{cells} is merged. Unmerge it, and fill in each cell."
+    by_row: dict[int, dict[int, str]] = {}
+    for name, text in advice.items():
+        y, x = coordinate_to_tuple(name)
+        by_row.setdefault(y, {})[x] = text
+    return by_row
 
 
 def _spell_cell(cell: Any) -> str:
+    if cell.value is None:
+        return ""
     if isinstance(cell.value, datetime):
         return str(cell.value).removesuffix(" 00:00:00")
     if cell.data_type != "n":

@@ -23,10 +23,16 @@ _UTF8_FLAG = 0x800
 
 
 class ListedFile(FrozenStruct):
-    """A file in a folder or an archive. `open` is None for one that must not be read."""
+    """A file in a folder or an archive.
+
+    Attributes:
+        open: None for a file that must not be read.
+        version: Higher for a later upload, if a platform numbers them.
+    """
 
     path: PurePosixPath
     open: Callable[[], IO[bytes]] | None
+    version: int = 0
 
 
 def list_members(archive: zipfile.ZipFile, prefix: PurePosixPath) -> Iterator[ListedFile]:
