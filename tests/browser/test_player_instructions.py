@@ -92,6 +92,12 @@ class LessonPlayer:
         return cards.locator(".name").all_text_contents()
 
 
+def test_player_comes_into_view_from_far_below(laptop):
+    print_first = 'print(*range(70), sep="\\n")\nplayer('
+    LessonPlayer(laptop, "playground", edit=["player(", print_first])
+    assert laptop.page.locator(".jp-Cell:has(.kv-player)").get_by_text("68 69").count() == 1
+
+
 def test_00_value_survives_a_second_failover(laptop):
     player = LessonPlayer(laptop, "00")
     player.click("server n1")
