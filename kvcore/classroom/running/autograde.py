@@ -130,6 +130,8 @@ class NotebookGrading:
         self._runner = _CellRunner(_create_kernel_manager(folder), self._read_notes)
         environment = _build_environment(folder, self._student_ids[0])
         notes_file.touch()
+        # On Windows, the console's host is a child of this process, which would end with it.
+        spared = list_descendants(psutil.Process())
         with (
             notes_file.open("rb") as self._notes_stream,
             self._runner.setup_kernel(
@@ -149,7 +151,7 @@ class NotebookGrading:
             except DeadKernelError:
                 report.problems.add(Problem(ProblemKind.CRASHED))
             finally:
-                kill_all(list_descendants(psutil.Process()))
+                kill_all([it for it in list_descendants(psutil.Process()) if it not in spared])
             report.is_final = True
             self._print_report()
 
