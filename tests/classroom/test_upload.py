@@ -96,7 +96,6 @@ def test_names_an_assignment_that_shares_a_lesson(capsys):
     [
         (["class", "--student=a"], {1001: 5}),
         (["--student=a", "--set-score=b1b=1", "--reason=Appeal"], {1001: 10}),
-        (["--forget=a"], {}),
     ],
 )
 def test_sheet_for_one_student_has_no_classmate(capsys, arguments, marks):
@@ -108,6 +107,27 @@ def test_sheet_for_one_student_has_no_classmate(capsys, arguments, marks):
     assert "only for oneiljosé #1001. Upload it before the next run" in limit
     assert app(shlex.split(command.partition("overwrites penalties on Canvas: kvcore")[2])) == 0
     assert read_marks() == marks | {1002: 10, 1003: 10}
+
+
+def test_sheet_without_the_forgotten_student_is_empty(capsys):
+    grade("class", *QUIZ)
+    grade("--forget=a", *QUIZ)
+    assert read_marks() == {}
+    assert "has no marks to upload" in capsys.readouterr().err
+
+
+def test_appeal_without_a_roster_warns_of_the_classs_sheet(capsys):
+    grade("class", *QUIZ)
+    grade("--student=a", "--set-score=b1b=1", "--reason=Appeal")
+    assert "Without --student, it overwrites" in capsys.readouterr().err
+
+
+def test_student_who_was_known_only_by_number_gets_a_mark():
+    write({"oral.csv": "student,oral\n#1001,1\n#1002,2\n#1003,3\n#1004,4\n", "mail.zip": HALF}, ".")
+    grade("class", "--from=canvas", "--roster=oral.csv")
+    grade("mail.zip", "--student=#1004")
+    grade(*QUIZ)
+    assert read_marks()[1004] == 5
 
 
 def test_removed_exercise_and_its_set_scores_count_for_nobody(monkeypatch, capsys):
@@ -133,7 +153,9 @@ def test_results_with_different_exercises_get_no_sheet(monkeypatch, capsys):
     assert read_marks() == {1001: 10, 1002: 10, 1003: 10}
 
     assert app(["grade", "class", "--student=#1002", *QUIZ]) == 1
-    assert "b1, which now has b1a, b1b: liwei #1003, oneiljosé #1001" in capsys.readouterr().err
+    messages = capsys.readouterr().err
+    assert "b1b: none -> 1" in messages
+    assert "b1, which now has b1a, b1b: liwei #1003, oneiljosé #1001" in messages
     assert read_marks() is None
     table = read_table("b1b", "total", "possible")[:3]
     assert table == [("1", "2", "2"), ("", "1", "1"), ("", "1", "1")]

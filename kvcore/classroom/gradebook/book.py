@@ -282,9 +282,9 @@ def _explain_refusal(lesson: str, new: LessonResult, kept: LessonResult) -> str:
 def _describe_changes(lesson: str, old: LessonResult, new: LessonResult) -> list[str]:
     notes = []
     for key, score in new.scores.items():
-        change = f"{key}: {old.scores.get(key, 0):g} -> {score:g}"
-        if old.scores.get(key, 0) == score:
+        if (before := old.scores.get(key)) == score:
             continue
+        change = f"{key}: {'none' if before is None else f'{before:g}'} -> {score:g}"
         if set_score := old.set_scores.get(key):
             advice = "Set it again, or pass --withdraw-score."
             notes.append(f"{change}, but your set score of {set_score.score:g} counts. {advice}")

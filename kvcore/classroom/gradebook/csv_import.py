@@ -30,7 +30,7 @@ from kvcore.classroom.sheets.spreadsheets import (
     read_spreadsheet,
 )
 
-_NO_WORK = {ProblemKind.ABSENT, ProblemKind.MISSING, ProblemKind.UNEDITED}
+_NOT_SUBMITTED = {ProblemKind.ABSENT, ProblemKind.MISSING, ProblemKind.UNEDITED}
 
 
 def import_grades(file: Path, store: LockedStore) -> list[str]:
@@ -113,6 +113,6 @@ def _build_result(lesson: str, scores: dict[str, float], status: str) -> LessonR
         it for it in status.split("; ") if it not in ("ok", "") and not it.endswith("'s sheet")
     )
     problems = [it for it in map(parse_problem, texts) if it.lesson in ("", lesson)]
-    has_work = any(scores.values()) or _NO_WORK.isdisjoint(it.kind for it in problems)
+    has_work = any(scores.values()) or _NOT_SUBMITTED.isdisjoint(it.kind for it in problems)
     stage = GradingStage.GRADED if has_work else GradingStage.NO_WORK
     return LessonResult(stage, scores, problems, IMPORTED)

@@ -17,6 +17,11 @@ from kvcore.classroom.messages import GradingError, print_message
 from kvcore.classroom.sheets.spreadsheets import format_csv, format_workbook
 from kvcore.portable import quote
 
+_ONE_STUDENTS_SHEET = (
+    "For a sheet with only this student, regrade them or set their score with --student and the "
+    "platform's sheet as --roster. Without --student, it overwrites the whole class's penalties."
+)
+
 
 def write_reports(book: Gradebook, *, is_finished: bool) -> None:
     """Write or print the tables. Only a run that finished gets a sheet to upload.
@@ -81,8 +86,12 @@ def _write_upload(
     if roster and book.assignment:
         sheet = build_upload(results, class_list, book.assignment, book.skipped, book.student)
         write_table(store, file, format_csv(sheet.rows))
-        notes = [*sheet.notes, *_describe_limit(book, roster)]
-        print_message(f"Upload {file.name} to {roster.source}. {sheet.summary}", notes)
+        if len(sheet.rows) > 1:
+            notes = [*sheet.notes, *_describe_limit(book, roster)]
+            print_message(f"Upload {file.name} to {roster.source}. {sheet.summary}", notes)
+        else:
+            advice = f"A mark that is already on {roster.source} stays until you change it there."
+            print_message(f"{file.name} has no marks to upload. {advice}", sheet.notes)
         _report_shared_lessons(store.read_assignments(), roster.assignment, book.assignment)
     elif roster and roster.assignment:
         if not (book.options.student or book.options.forget):  # the sheet was the run's purpose
@@ -90,7 +99,12 @@ def _write_upload(
         print_message(UNKNOWN_ASSIGNMENT)
     elif book.has_removed_upload or (book.options.changes_scores and class_list.sheet):
         removal = f"Removed {file.name}, whose marks may be outdated. " * book.has_removed_upload
-        print_message(f"{removal}For a sheet to upload, pass the platform's sheet as --roster.")
+        advice = (
+            _ONE_STUDENTS_SHEET
+            if book.student
+            else "For a sheet to upload, pass the platform's sheet as --roster."
+        )
+        print_message(removal + advice)
 
 
 def _describe_limit(book: Gradebook, roster: Roster) -> list[str]:

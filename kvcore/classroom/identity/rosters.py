@@ -146,9 +146,11 @@ class ClassList:
         return self._everyone.get(key)
 
     def fits_name(self, student: Student, other: Student) -> bool:
-        """Return whether `student`, unless they are anonymous, has the name of `other`."""
+        """Return whether `student`, unless only their number is known, has the name of `other`."""
         is_anonymous = bool(self.sheet and self.sheet.is_anonymous(student))
-        return is_anonymous or is_same_name(student.name, other.name)
+        return (
+            is_anonymous or student.name == student.number or is_same_name(student.name, other.name)
+        )
 
     def update_name(self, student: Student, wanted: str) -> Student:
         """Return the student under the sheet's name, if that has changed.
