@@ -286,6 +286,14 @@ def test_formula_gives_its_saved_value(kind, value):
     assert read_table("oral") == [(value,)]
 
 
+def test_finds_a_merged_cell_among_numbers_beside_an_empty_column(capsys):
+    workbook = save_workbook(list=[[None, "student", "team"], [None, 11, 1], [None, 12]])
+    workbook["list"].merge_cells("C2:C3")
+    workbook.save("roster.xlsx")
+    write({"11.zip": WORK})
+    assert "C2:C3 is merged" in refuse(capsys, "class", "--roster=roster.xlsx")
+
+
 def test_platforms_sheet_may_be_a_workbook():
     rows = [[parse_number(it) or it for it in row] for row in csv.reader(CANVAS.splitlines())]
     save_workbook(export=rows)

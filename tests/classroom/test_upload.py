@@ -96,6 +96,7 @@ def test_names_an_assignment_that_shares_a_lesson(capsys):
     [
         (["class", "--student=a"], {1001: 5}),
         (["--student=a", "--set-score=b1b=1", "--reason=Appeal"], {1001: 10}),
+        (["--forget=a"], {}),
     ],
 )
 def test_sheet_for_one_student_has_no_classmate(capsys, arguments, marks):
@@ -103,23 +104,17 @@ def test_sheet_for_one_student_has_no_classmate(capsys, arguments, marks):
     grade("class", *QUIZ)
     grade(*arguments, "--roster=week $1.csv", "--assignment=Quiz")
     assert read_marks() == marks
-    *_, limit, command = capsys.readouterr().err.splitlines()
-    assert "only for oneiljosé #1001. Upload it before the next run" in limit
-    assert app(shlex.split(command.partition("overwrites penalties on Canvas: kvcore")[2])) == 0
+    messages = capsys.readouterr().err
+    limit = "before the next run, which removes it. It has only the row of oneiljosé #1001."
+    assert (limit if marks else "has no marks to upload") in messages
+    assert app(shlex.split(messages.partition("overwrites penalties on Canvas: kvcore")[2])) == 0
     assert read_marks() == marks | {1002: 10, 1003: 10}
-
-
-def test_sheet_without_the_forgotten_student_is_empty(capsys):
-    grade("class", *QUIZ)
-    grade("--forget=a", *QUIZ)
-    assert read_marks() == {}
-    assert "has no marks to upload" in capsys.readouterr().err
 
 
 def test_appeal_without_a_roster_warns_of_the_classs_sheet(capsys):
     grade("class", *QUIZ)
     grade("--student=a", "--set-score=b1b=1", "--reason=Appeal")
-    assert "Without --student, it overwrites" in capsys.readouterr().err
+    assert "Without --student, you get the whole class's sheet" in capsys.readouterr().err
 
 
 def test_student_who_was_known_only_by_number_gets_a_mark():

@@ -10,17 +10,12 @@ from kvcore.classroom.gradebook.outputs import EDITED, list_edited, write_table
 from kvcore.classroom.gradebook.results import ClassResults, GradingStage
 from kvcore.classroom.gradebook.store import LockedStore, lock_store
 from kvcore.classroom.gradebook.tables import build_table
-from kvcore.classroom.gradebook.upload import build_upload
+from kvcore.classroom.gradebook.upload import UploadSheet, build_upload
 from kvcore.classroom.identity.rosters import ClassList, Roster
 from kvcore.classroom.identity.students import CANVAS
 from kvcore.classroom.messages import GradingError, print_message
 from kvcore.classroom.sheets.spreadsheets import format_csv, format_workbook
 from kvcore.portable import quote
-
-_ONE_STUDENTS_SHEET = (
-    "For a sheet with only this student, regrade them or set their score with --student and the "
-    "platform's sheet as --roster. Without --student, it overwrites the whole class's penalties."
-)
 
 
 def write_reports(book: Gradebook, *, is_finished: bool) -> None:
@@ -86,38 +81,45 @@ def _write_upload(
     if roster and book.assignment:
         sheet = build_upload(results, class_list, book.assignment, book.skipped, book.student)
         write_table(store, file, format_csv(sheet.rows))
-        if len(sheet.rows) > 1:
-            notes = [*sheet.notes, *_describe_limit(book, roster)]
-            print_message(f"Upload {file.name} to {roster.source}. {sheet.summary}", notes)
-        else:
-            advice = f"A mark that is already on {roster.source} stays until you change it there."
-            print_message(f"{file.name} has no marks to upload. {advice}", sheet.notes)
+        _report_sheet(sheet, roster, book)
         _report_shared_lessons(store.read_assignments(), roster.assignment, book.assignment)
     elif roster and roster.assignment:
-        if not (book.options.student or book.options.forget):  # the sheet was the run's purpose
+        if not book.student:  # the sheet was the run's purpose
             raise GradingError(UNKNOWN_ASSIGNMENT)
         print_message(UNKNOWN_ASSIGNMENT)
     elif book.has_removed_upload or (book.options.changes_scores and class_list.sheet):
         removal = f"Removed {file.name}, whose marks may be outdated. " * book.has_removed_upload
-        advice = (
-            _ONE_STUDENTS_SHEET
-            if book.student
-            else "For a sheet to upload, pass the platform's sheet as --roster."
-        )
+        advice = "For a sheet to upload, pass the platform's sheet as --roster."
+        if book.options.student:
+            advice = (
+                "For a sheet with only this student, regrade them or set their score with the "
+                "platform's sheet as --roster. Without --student, you get the whole class's sheet, "
+                "which overwrites penalties."
+            )
         print_message(removal + advice)
 
 
-def _describe_limit(book: Gradebook, roster: Roster) -> list[str]:
-    """If the sheet is for one student, say so, and how to get the class's."""
-    if not (book.student and book.options.roster):
-        return []
-    command = f"kvcore grade --roster {_quote_path(book.options.roster)}"
-    command += f" --assignment {roster.assignment}" * (roster.source == CANVAS)
-    command += f" --output {_quote_path(book.files.csv)}"
-    return [
-        f"It is only for {book.student.label}. Upload it before the next run, which removes it.",
-        f"For the whole class's sheet, which overwrites penalties on {roster.source}: {command}",
-    ]
+def _report_sheet(sheet: UploadSheet, roster: Roster, book: Gradebook) -> None:
+    name, platform, notes = book.files.upload.name, roster.source, list(sheet.notes)
+    if not sheet.has_marks:
+        message = (
+            f"{name} has no marks to upload. Any on {platform} stay until you change them there."
+        )
+    elif book.student:
+        message = (
+            f"Upload {name} to {platform} before the next run, which removes it. It has only the "
+            f"row of {book.student.label}. {sheet.summary}"
+        )
+    else:
+        message = f"Upload {name} to {platform}. {sheet.summary}"
+    if book.student and book.options.roster:
+        command = f"kvcore grade --roster {_quote_path(book.options.roster)}"
+        command += f" --assignment {roster.assignment}" * (platform == CANVAS)
+        command += f" --output {_quote_path(book.files.csv)}"
+        notes += [
+            f"For the whole class's sheet, which overwrites penalties on {platform}: {command}"
+        ]
+    print_message(message, notes)
 
 
 def _quote_path(path: Path) -> str:

@@ -33,19 +33,24 @@ class UploadSheet(FrozenStruct):
     summary: str
     notes: list[str]
 
+    @property
+    def has_marks(self) -> bool:
+        """Whether there is a row below the headings."""
+        return len(self.rows) > 1
+
 
 def build_upload(
     results: ClassResults,
     class_list: ClassList,
     lessons: list[str],
     skipped: Iterable[Student],
-    only: Student | None,
+    only_student: Student | None,
 ) -> UploadSheet:
     """Return the platform's sheet with the total of an assignment's `lessons`.
 
     Args:
         skipped: The students of this run whose number has another name in the sheet.
-        only: The student to whom the sheet is limited, if any.
+        only_student: The student to whom the sheet is limited, if any.
 
     Raises:
         GradingError: The platform would record wrong marks.
@@ -61,7 +66,7 @@ def build_upload(
     rows: list[TableRow] = [roster.columns]
     changed, zeros, flagged, absent, left_out = [], [], [], [], {}
     for student in dict.fromkeys([*class_list.sheet_rows, *counted]):
-        if only and student.key != only.key:
+        if only_student and student.key != only_student.key:
             continue
         if not (row := class_list.sheet_rows.get(student)):
             left_out[student] = f"not in {roster.source}'s sheet"

@@ -117,18 +117,23 @@ def read_spreadsheet(
     name = max(found, key=lambda it: len(found[it][0]))
     if not is_workbook:
         _check_quotes(file, name)
-    cells = (cell for row in drop_totals(found[name], 0) for cell in row)
-    if advice := [cell.advice for cell in cells if isinstance(cell, _UnreadableCell)]:
-        raise GradingError(
-            f"The grader cannot read these cells of {file}:", advice[:_MAX_NAMED_CELLS]
-        )
     width = max(map(len, found[name]))
     if width * len(found[name]) > _MAX_CELLS:
         raise GradingError(f"{file} has more than 20 million cells.")
     header, *rows = (row + [""] * (width - len(row)) for row in found[name])
+    _check_cells(file, header, rows)
     return Spreadsheet(
         file, header, [it for it in rows if it != header], "" if is_workbook else name
     )
+
+
+def _check_cells(file: Path, header: list[str], rows: _Rows) -> None:
+    first_column = next((x for x, heading in enumerate(header) if heading), 0)
+    cells = (cell for row in (header, *drop_totals(rows, first_column)) for cell in row)
+    if advice := [cell.advice for cell in cells if isinstance(cell, _UnreadableCell)]:
+        raise GradingError(
+            f"The grader cannot read these cells of {file}:", advice[:_MAX_NAMED_CELLS]
+        )
 
 
 def _read_csv(file: Path) -> dict[str, _Rows]:
