@@ -44,7 +44,7 @@ function initialize() {
         : event.type === "pointerdown" && event.target.closest(RUN_BUTTON);
     cell =
       isRun && event.target.closest(".jp-NotebookPanel")?.querySelector(".jp-mod-active.jp-Cell");
-    document.body.classList.toggle("kv-input-since-run", !cell); // for player/live.js
+    document.body.classList.toggle("kv-just-ran", Boolean(cell)); // for player/live.js
     if (cell || !hasRunningCell(event.target.closest(".jp-Notebook")))
       document.body.classList.toggle("kv-anchoring", !cell);
     // An earlier cell may still be running, and its output moves this one.

@@ -48,6 +48,8 @@ class LessonPlayer:
                 cell.source = cell.source.replace(...given);""",
                 edit,
             )
+        if lesson != "playground":  # its player is in the first cell, which loads this script
+            lab.page.wait_for_function("() => window.kvcoreScrolling")
         lab.page.keyboard.press("Shift+Enter")
         self.root = lab.page.locator(".kv-player[data-follows]")
         self.root.locator("[data-do=speed]").evaluate(SPEED_UP)
@@ -94,7 +96,7 @@ class LessonPlayer:
 
 def test_player_comes_into_view_from_far_below(laptop):
     print_first = 'print(*range(70), sep="\\n")\nplayer('
-    LessonPlayer(laptop, "playground", edit=["player(", print_first])
+    LessonPlayer(laptop, "04", edit=["player(", print_first])
     assert laptop.page.locator(".jp-Cell:has(.kv-player)").get_by_text("68 69").count() == 1
 
 
