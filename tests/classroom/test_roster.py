@@ -287,7 +287,7 @@ def test_formula_gives_its_saved_value(kind, value):
 
 
 def test_finds_a_merged_cell_among_numbers_beside_an_empty_column(capsys):
-    workbook = save_workbook(list=[[None, "student", "team"], [None, 11, 1], [None, 12]])
+    workbook = save_workbook(list=[["note", "student", "team"], [None, 11, 1], [None, 12]])
     workbook["list"].merge_cells("C2:C3")
     workbook.save("roster.xlsx")
     write({"11.zip": WORK})

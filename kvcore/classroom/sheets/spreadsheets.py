@@ -9,6 +9,7 @@ import zipfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
+from itertools import dropwhile
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -128,8 +129,8 @@ def read_spreadsheet(
 
 
 def _check_cells(file: Path, header: list[str], rows: _Rows) -> None:
-    first_column = next((x for x, heading in enumerate(header) if heading), 0)
-    cells = (cell for row in (header, *drop_totals(rows, first_column)) for cell in row)
+    above_totals = dropwhile(lambda row: any(map(_TOTALS.fullmatch, row)), reversed(rows))
+    cells = (cell for row in (header, *list(above_totals)[::-1]) for cell in row)
     if advice := [cell.advice for cell in cells if isinstance(cell, _UnreadableCell)]:
         raise GradingError(
             f"The grader cannot read these cells of {file}:", advice[:_MAX_NAMED_CELLS]
