@@ -61,16 +61,14 @@ def build_upload(
     _check_grade_type(roster)
     counted = {student: own for student, own in results.items() if own.keys() & lessons}
     misnamed = {it.number for it in (*skipped, *class_list.find_misnamed(counted))}
-    statuses = format_statuses(results, class_list, lessons)
 
-    rows: list[TableRow] = [roster.columns]
-    changed, zeros, flagged, absent, left_out = [], [], [], [], {}
+    marks, absent, left_out = {}, [], {}
     for student in dict.fromkeys([*class_list.sheet_rows, *counted]):
         if only_student and student.key != only_student.key:
             continue
         if not (row := class_list.sheet_rows.get(student)):
             left_out[student] = f"not in {roster.source}'s sheet"
-        elif (old := row.cells[-1]).upper() == _EXCUSED:
+        elif row.cells[-1].upper() == _EXCUSED:
             left_out[student] = "excused"
         elif student.number in misnamed:
             left_out[student] = "the submission and the roster have different names"
@@ -79,28 +77,47 @@ def build_upload(
         elif reason := _explain_omission(counted[student], lessons):
             left_out[student] = reason
         else:
-            points = collect_points(counted[student], exercises).values()
-            mark = min(round(sum(points) / len(points) * roster.maximum, 2), roster.maximum)
-            text = f"{mark:.15g}".replace(".", roster.decimal_mark)
-            rows.append([*row.cells[:-1], text])
-            flagged += [student.label] if statuses[student] != "ok" else []
-            if parse_number(old) != mark:
-                changed += [f"{student.label} ({old} -> {text})"] if old else []
-                zeros += [student.label] if mark == 0 and roster.source == MOODLE else []
+            marks[student] = _compute_mark(counted[student], exercises, roster.maximum)
 
+    rows = [
+        [*class_list.sheet_rows[student].cells[:-1], _format_mark(mark, roster)]
+        for student, mark in marks.items()
+    ]
     summary = (
-        f"Students: {len(rows) - 1}. Lessons: {', '.join(lessons)}. "
+        f"Students: {len(marks)}. Lessons: {', '.join(lessons)}. "
         f"Points: {len(exercises)}, scaled to {roster.maximum:g}."
     )
+    statuses = format_statuses(results, class_list, lessons)
+    notes = _describe_marks(marks, roster, class_list, statuses)
+    notes += [f"It leaves out those without results: {', '.join(absent)}."] if absent else []
+    notes += sorted(f"It leaves out {it.label}: {reason}." for it, reason in left_out.items())
+    return UploadSheet([roster.columns, *rows], summary, [*notes, _describe_import(roster)])
+
+
+def _compute_mark(own: dict[str, LessonResult], exercises: list[str], maximum: float) -> float:
+    points = collect_points(own, exercises).values()
+    return min(round(sum(points) / len(points) * maximum, 2), maximum)
+
+
+def _format_mark(mark: float, roster: Roster) -> str:
+    return f"{mark:.15g}".replace(".", roster.decimal_mark)
+
+
+def _describe_marks(
+    marks: dict[Student, float], roster: Roster, class_list: ClassList, statuses: dict[Student, str]
+) -> list[str]:
+    """Return notes on the marks that need a look."""
+    changed, zeros = [], []
+    for student, mark in marks.items():
+        if parse_number(old := class_list.sheet_rows[student].cells[-1]) != mark:
+            changed += [f"{student.label} ({old} -> {_format_mark(mark, roster)})"] if old else []
+            zeros += [student.label] if mark == 0 and roster.source == MOODLE else []
     lists = {
         "It changes these marks": changed,
         "Moodle 5.3 ignores a mark of 0, so you may have to enter it by hand for": zeros,
-        "First review the status of": flagged,
-        "It leaves out those without results": absent,
+        "First review the status of": [it.label for it in marks if statuses[it] != "ok"],
     }
-    notes = [f"{text}: {', '.join(labels)}." for text, labels in lists.items() if labels]
-    notes += sorted(f"It leaves out {it.label}: {reason}." for it, reason in left_out.items())
-    return UploadSheet(rows, summary, [*notes, _describe_import(roster)])
+    return [f"{text}: {', '.join(labels)}." for text, labels in lists.items() if labels]
 
 
 def _check_exercises(results: ClassResults, lessons: list[str]) -> None:
