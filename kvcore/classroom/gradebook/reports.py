@@ -103,7 +103,8 @@ def _report_sheet(sheet: UploadSheet, roster: Roster, book: Gradebook) -> None:
     name, platform, notes = book.files.upload.name, roster.source, list(sheet.notes)
     if not sheet.has_marks:
         message = (
-            f"{name} has no marks to upload. Any on {platform} stay until you change them there."
+            f"{name} has no marks to upload. Marks that are already on {platform} stay until you "
+            "change them there."
         )
     elif book.student:
         message = (
