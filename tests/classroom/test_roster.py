@@ -261,8 +261,8 @@ def test_workbook_keeps_the_value_of_a_percentage(number_format, value, expected
     ],
 )
 def test_workbook_loses_no_cell(capsys, value, merged, cause):
-    rows = [["Winter"], ["student", "team", "oral"], ["ada", "red", 5], ["bo", "red", value]]
-    workbook = save_workbook(notes=[["=1+1"]], list=[*rows, ["Total", None, "=SUM(C3:C4)"]])
+    rows = [["Winter"], ["student", "team", "oral"], ["ada", "red", 5], ["bo", "Total", value]]
+    workbook = save_workbook(notes=[["=1+1"]], list=[*rows, ["Total ", None, "=SUM(C3:C4)"]])
     for cells in ("A1:C1", "A5:B5", merged):
         workbook["list"].merge_cells(cells)
     workbook.save("roster.xlsx")
@@ -271,7 +271,7 @@ def test_workbook_loses_no_cell(capsys, value, merged, cause):
         assert f":\n  {cause}" in refuse(capsys, "class", "--roster=roster.xlsx")
     else:
         grade("class", "--roster=roster.xlsx")
-        assert read_table("team", "oral") == [("red", "5"), ("red", "7")]
+        assert read_table("team", "oral") == [("red", "5"), ("Total", "7")]
 
 
 @pytest.mark.parametrize(("kind", "value"), [("n", "7"), ("str", "A"), ("str", "")])

@@ -43,6 +43,7 @@ def read_roster(file: Path, assignment: str | None) -> Roster:
         f'{file} has no column with the heading "student" or "ID". Give the column of student '
         "IDs that heading, or use Canvas's or Moodle's sheet as you downloaded it.",
     )
+    table.check_cells(max(_find_id_column(table.header), 0))  # Moodle's IDs come first
     if is_canvas(table.header):
         roster = read_canvas(table, assignment)
     else:

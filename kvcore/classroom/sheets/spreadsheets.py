@@ -9,7 +9,6 @@ import zipfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
-from itertools import dropwhile
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -61,6 +60,13 @@ class Spreadsheet(FrozenStruct):
     header: list[str]
     rows: _Rows
     separator: str
+
+    def check_cells(self, id_index: int) -> None:
+        """Raise `GradingError` at a merged cell or an uncalculated formula above the totals."""
+        cells = (cell for row in (self.header, *drop_totals(self.rows, id_index)) for cell in row)
+        if advice := [cell.advice for cell in cells if isinstance(cell, _UnreadableCell)]:
+            message = f"The grader cannot read these cells of {self.file}:"
+            raise GradingError(message, advice[:_MAX_NAMED_CELLS])
 
     def list_records(self, id_index: int) -> _Rows:
         """Return the rows without the totals at the end, and name those."""
@@ -122,19 +128,9 @@ def read_spreadsheet(
     if width * len(found[name]) > _MAX_CELLS:
         raise GradingError(f"{file} has more than 20 million cells.")
     header, *rows = (row + [""] * (width - len(row)) for row in found[name])
-    _check_cells(file, header, rows)
     return Spreadsheet(
         file, header, [it for it in rows if it != header], "" if is_workbook else name
     )
-
-
-def _check_cells(file: Path, header: list[str], rows: _Rows) -> None:
-    above_totals = dropwhile(lambda row: any(map(_TOTALS.fullmatch, row)), reversed(rows))
-    cells = (cell for row in (header, *list(above_totals)[::-1]) for cell in row)
-    if advice := [cell.advice for cell in cells if isinstance(cell, _UnreadableCell)]:
-        raise GradingError(
-            f"The grader cannot read these cells of {file}:", advice[:_MAX_NAMED_CELLS]
-        )
 
 
 def _read_csv(file: Path) -> dict[str, _Rows]:
