@@ -34,6 +34,8 @@ _CGROUP_FILES = {
     "": ("memory.max", "memory.current", ""),
     "memory": ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
 }
+# The usage includes these caches, which the kernel can evict. Version 1 doesn't report the last.
+_CGROUP_CACHES = ("active_file", "inactive_file", "slab_reclaimable")
 
 
 def limit_malloc_arenas() -> None:
@@ -85,9 +87,8 @@ def _measure_cgroups(root: Path) -> Iterator[int]:
                     continue
                 used = int(_read(folder / usage_file))
                 stat = dict(map(str.split, _read(folder / "memory.stat").splitlines()))
-                # The usage includes the cache of the log files, which the kernel can evict.
-                cache = (int(stat.get(f"{prefix}{age}_file", 0)) for age in ("active", "inactive"))
-                yield int(limit) - used + sum(cache)
+                cached = sum(int(stat.get(prefix + name, 0)) for name in _CGROUP_CACHES)
+                yield int(limit) - used + cached
 
 
 def _read(path: Path) -> str:
@@ -103,6 +104,8 @@ class MemoryMonitor:
         self._stores = [each for each in stores if isinstance(each, AppendFile | MemoryStorage)]
         self._measure = measure
         self._measure_at: Nanos = 0
+        self._peak_until: Nanos = 0
+        self._peak_bytes = 0  # the most unsynced input in the last interval
         self._measured_bytes = 0  # stored and unsynced, at the last measurement
         self._spare_bytes = 0  # free beyond the margin, at the last measurement
 
@@ -111,15 +114,18 @@ class MemoryMonitor:
 
         It measures rarely enough to be called for each write.
         """
+        # A burst outlasts its fsync: its messages are then applied, and more are half received.
+        if unsynced_bytes >= self._peak_bytes or now >= self._peak_until:
+            self._peak_until, self._peak_bytes = now + limits.MEASURE_INTERVAL_NS, unsynced_bytes
         stored = 0
         for store in self._stores:
             stored += store.size_bytes + _RECORD_BYTES * len(store)
-        total = stored + unsynced_bytes
+        total = stored + self._peak_bytes
         step = max(self._spare_bytes // _STEPS_COUNT, _MIN_STEP_BYTES)
         if now >= self._measure_at or abs(total - self._measured_bytes) >= step:
             self._measure_at, self._measured_bytes = now + limits.MEASURE_INTERVAL_NS, total
             # A small store needs less, so that a lesson works on a laptop that is short of memory.
             margin = min(stored, limits.MEMORY_MARGIN_BYTES + stored // 4)
-            margin += _INPUT_COPIES * unsynced_bytes
+            margin += _INPUT_COPIES * self._peak_bytes
             self._spare_bytes = self._measure() - margin if total >= _MIN_STEP_BYTES else 0
         return self._spare_bytes < 0

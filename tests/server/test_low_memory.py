@@ -21,7 +21,11 @@ V1 = {
     "memory.usage_in_bytes": 900,
     "memory.stat": "active_file 1\ntotal_active_file 20\ntotal_inactive_file 30",
 }
-V2 = {"memory.max": 1000, "memory.current": 900, "memory.stat": "active_file 20\ninactive_file 30"}
+V2 = {
+    "memory.max": 1000,
+    "memory.current": 900,
+    "memory.stat": "active_file 20\ninactive_file 25\nslab_reclaimable 5\nslab_unreclaimable 7",
+}
 
 
 @pytest.mark.parametrize(
@@ -56,9 +60,10 @@ def test_failed_measurement_is_no_limit(tmp_path, monkeypatch):
     assert measure_free_bytes(tmp_path) == sys.maxsize
 
 
-def test_burst_of_input_counts_before_it_is_stored():
+def test_burst_of_input_counts_before_it_is_stored_and_for_a_second_after_its_fsync():
     monitor = MemoryMonitor([MemoryStorage()], lambda: 100 * MIB)
-    assert [monitor.is_low(0, size * MIB) for size in (10, 50, 0)] == [False, True, False]
+    assert [monitor.is_low(0, size * MIB) for size in (10, 50, 0)] == [False, True, True]
+    assert [monitor.is_low(now, 0) for now in (SECOND_NS - 1, SECOND_NS)] == [True, False]
 
 
 def test_measures_rarely_while_memory_is_plentiful():
@@ -103,7 +108,8 @@ def test_leader_rejects_values_before_the_log_and_followers_apply_everything(sto
     report(servers, leader)
     last_index = servers.replica(leader, "b").group.last_index
     for value, header in (b"v", None), (b"", None), (b"", "A: b"), (b"v", "KV-Operation: DEL"):
-        assert "RocksDB" in servers.put(conn, "b", "k", value, header)["error"]["description"]
+        error = servers.put(conn, "b", "k", value, header)["error"]
+        assert error["description"].startswith("the server is low on memory")
     assert servers.replica(leader, "b").group.last_index == last_index
     assert servers.get(conn, "b", "k").endswith(b"v")
     assert servers.put(conn, "b", "k", b"", "KV-Operation: DEL")["seq"] == 2
