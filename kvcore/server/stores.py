@@ -8,6 +8,7 @@ start.
 
 import os
 from collections.abc import Iterator
+from glob import glob
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -24,6 +25,8 @@ from kvcore.storage.memory import MemoryStorage
 
 ROCKS_DIRECTORY = "rocksdb"
 _ROCKS_MARKER = "rocksdb.used"  # beside the directory, so that its loss can be detected
+# nats-server's streams by account, below its `store_dir` or the directory that it logs.
+_NATS_STREAMS = ("jetstream/*/streams/*/meta.inf", "*/streams/*/meta.inf")
 _INSTALL = "pip install 'kvcore[rocksdb]'"
 
 
@@ -65,6 +68,7 @@ def open_engines(settings: Settings, server_log: LogWriter) -> dict[str, Storage
     if stores:
         server_log.info(f"  Engines:         {', '.join(durable_engines(settings))}")
     _log_sync_policy(settings, server_log)
+    _warn_of_nats_streams(settings.store_dir, server_log)
     return {"file": store, "memory": MemoryStorage(), **stores}
 
 
@@ -141,6 +145,16 @@ def _log_sync_policy(settings: Settings, server_log: LogWriter) -> None:
     server_log.info(f"  Sync:            {descriptions[settings.sync]}")
     if settings.sync != "always":
         server_log.warn("a power cut may lose acknowledged writes")
+
+
+def _warn_of_nats_streams(store_dir: str, server_log: LogWriter) -> None:
+    # The two servers use different file names, and the directory may hold the data of both.
+    if any(glob(pattern, root_dir=store_dir) for pattern in _NATS_STREAMS):  # noqa: PTH207 - never raises
+        server_log.warn(
+            "the store directory holds nats-server's streams, which kvcore neither reads nor "
+            "changes. To move a bucket here, start nats-server as before but on another port, "
+            "and use `kvcore copy`"
+        )
 
 
 class LazyRocksStore:

@@ -2,6 +2,7 @@
 
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,7 +15,7 @@ from kvcore.storage.memory import MemoryStorage
 from tests.support.node_harness import NodeHarness
 from tests.support.raw_client import RawClient
 from tests.support.require import require
-from tests.support.servers import start
+from tests.support.servers import running, start
 
 CONNECT = '{"verbose":false,"headers":true,"no_responders":true}'
 ROCKS = {"kvcore.engine": "rocksdb"}
@@ -207,3 +208,33 @@ def test_store_without_its_rocksdb_directory_is_rejected(tmp_path, is_empty_moun
     assert engines["rocksdb"].get(b"k") == b"v"
     for engine in engines.values():
         engine.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("below", ["", "jetstream"])
+def test_warns_of_nats_servers_store_and_keeps_the_data_of_both(tmp_path: Path, below):
+    def read_nats_files():
+        return {path: path.read_bytes() for path in store.glob("jetstream/$G/**/*.*")}
+
+    require("go")
+    store = tmp_path / "store"
+    with running("nats-server", store=store) as server:
+        request_stream(server)
+        assert publish(server, b"S.1") == 1
+    files = read_nats_files()
+    for seq in 1, 2:
+        with running("kvcore", store=store / below) as server:
+            server.wait_for(r"\[WRN\] .* nats-server's streams.*`kvcore copy`")
+            request_stream(server)
+            assert publish(server, b"S.1") == seq
+    assert read_nats_files() == files != {}
+    with running("nats-server", store=store) as server:
+        assert publish(server, b"S.1") == 2
+
+
+def test_store_that_nats_server_left_empty_causes_no_warning(tmp_path: Path):
+    (tmp_path / "jetstream/$G/streams").mkdir(parents=True)
+    log = Mock(LogWriter)
+    for store in open_engines(Settings(store_dir=str(tmp_path)), log).values():
+        store.close()
+    log.warn.assert_not_called()
