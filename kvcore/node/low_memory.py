@@ -19,7 +19,7 @@ class LowMemory:
     def update(self, *, is_low: bool) -> None:
         """Record and log a change that the driver has reported."""
         self._is_low = is_low
-        low = "low: new messages are rejected. Purge a bucket, add memory, or use RocksDB"
+        low = "low: new messages are rejected. Purge keys, delete a bucket, or add memory"
         self._tracer.record("memory", status=low if is_low else "ok: memory is available again")
 
     def admits(self, group: AnyGroup) -> bool:

@@ -443,10 +443,11 @@ def test_consumer_names_and_list_are_paged_and_sorted(api):
 
 
 @pytest.mark.parametrize(("endpoint", "code"), [("SNAPSHOT", 10064), ("RESTORE", 10062)])
-def test_snapshot_and_restore_errors_suggest_kvcore_copy(api, endpoint, code):
-    error = api.ask(f"STREAM.{endpoint}.KV_A", {"deliver_subject": "x"})["error"]
+@pytest.mark.parametrize("stream", ["KV_A", "OBJ_A", "ORDERS"])
+def test_snapshot_and_restore_suggest_kvcore_copy_only_for_a_bucket(api, endpoint, code, stream):
+    error = api.ask(f"STREAM.{endpoint}.{stream}", {"deliver_subject": "x"})["error"]
     assert error["err_code"] == code
-    assert "`kvcore copy`" in error["description"]
+    assert ("`kvcore copy`" in error["description"]) == (stream == "KV_A")
 
 
 @pytest.mark.parametrize(

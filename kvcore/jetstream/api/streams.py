@@ -34,6 +34,8 @@ from kvcore.jetstream.commands import (
 from kvcore.jetstream.documents import write
 from kvcore.jetstream.errors import (
     BAD_REQUEST,
+    NO_BUCKET_RESTORE,
+    NO_BUCKET_SNAPSHOT,
     NO_MESSAGE_FOUND,
     NO_RESTORE,
     NO_SNAPSHOT,
@@ -92,8 +94,11 @@ def create(context: Context, call: Call) -> Action:
 
 
 def reject_backup(_context: Context, call: Call) -> Fields:
-    """Reject STREAM.SNAPSHOT and STREAM.RESTORE with an error that points to `kvcore copy`."""
-    raise ConfigError(NO_SNAPSHOT if call.response_type == "stream_snapshot" else NO_RESTORE)
+    """Reject STREAM.SNAPSHOT and STREAM.RESTORE, and point to `kvcore copy` for a bucket."""
+    is_bucket = call.names[0].startswith("KV_")
+    if call.response_type == "stream_snapshot":
+        raise ConfigError(NO_BUCKET_SNAPSHOT if is_bucket else NO_SNAPSHOT)
+    raise ConfigError(NO_BUCKET_RESTORE if is_bucket else NO_RESTORE)
 
 
 def update(context: Context, call: Call) -> Action:
