@@ -194,7 +194,7 @@ def test_ttl_header_is_read_as_the_server_reads_it(text, seconds):
 
 @pytest.mark.parametrize(
     ("original", "seconds_left", "expected"),
-    [(" 10m", 50, " 50s"), (" 1h", 999, "999"), (" 1h", 1801, "31m"), ("2h", 1801, "1h")],
+    [(" 10m", 50, " 50"), (" 1h", 999, "999"), (" 1h", 1801, "31m"), ("2h", 1801, "1h")],
 )
 def test_remaining_ttl_is_rounded_up_only_to_fit(original, seconds_left, expected):
     block = b"NATS/1.0\r\nNats-TTL:%s\r\nNats-TTL: 5s\r\n\r\n"

@@ -11,7 +11,7 @@ import pytest
 
 from kvcore.cli.app import app
 from kvcore.cli.copy.file import _encode_headers
-from kvcore.cli.copy.target_config import build_final_config
+from kvcore.cli.copy.target_config import build_final_config, build_initial_config
 from kvcore.jetstream.stream.config_rules import METADATA_BYTES
 from kvcore.limits import MAX_CONTROL_LINE_BYTES, MAX_HEADER_BYTES, MIB, SECOND_NS
 from tests.support.limited_proxy import limited_proxy
@@ -104,11 +104,14 @@ def connect(server):
     return RawClient(server.port, '{"headers": true, "verbose": false}')
 
 
+def get_size(client):
+    return client.api("STREAM.INFO.KV_b")["state"]["bytes"]
+
+
 def read_bucket(client):
     """Return the settings, the last revision and the messages, without what a copy may change."""
     info = client.api("STREAM.INFO.KV_b")
     config, last, messages = info["config"], info["state"]["last_seq"], []
-    config.pop("first_seq", None)
     config["metadata"] = {k: v for k, v in config["metadata"].items() if not k.startswith("_nats")}
     for seq in range(1, last + 1):
         if message := client.api("STREAM.MSG.GET.KV_b", {"seq": seq}).get("message"):
@@ -138,6 +141,15 @@ def fill_bucket(client, settings, steps):
                 assert "error" not in client.api("STREAM.UPDATE.KV_b", info["config"] | edit)
 
 
+def start_application(client, config):
+    """Create the bucket again and put a new key. Return the error code and the revision, if any."""
+    error = client.api("STREAM.CREATE.KV_b", config).get("error", {})
+    if config.get("no_ack") or "$KV.b.>" not in config["subjects"]:  # a put would get no ack
+        return error.get("err_code")
+    ack = json.loads(client.request("$KV.b.new", b"v").payload)
+    return error.get("err_code"), ack.get("error", {}).get("err_code"), ack.get("seq")
+
+
 @pytest.fixture(
     params=[
         "kvcore to kvcore",
@@ -154,7 +166,9 @@ def check_round_trip(request, get_server, tmp_path):
         with connect(source) as client:
             fill_bucket(client, settings, steps)
             config, last, messages = read_bucket(client)
-        assert app(["copy", "--from", source.url, "--to", file, "b", "--force"]) == 0
+            assert app(["copy", "--from", source.url, "--to", file, "b", "--force"]) == 0
+            is_over_limit = 0 < config["max_bytes"] < get_size(client)
+            outcome = start_application(client, config)
 
         with connect(target) as client:
             client.api("STREAM.DELETE.KV_b")
@@ -163,10 +177,11 @@ def check_round_trip(request, get_server, tmp_path):
                     app(["copy", "--from", file, "--to", proxy.url, "b"])
             assert app(["copy", "--from", file, "--to", target.url, "b"]) == 0
             restored = read_bucket(client)
-            size = client.api("STREAM.INFO.KV_b")["state"]["bytes"]
+            if is_over_limit:  # the limit was lowered, and a copy never sets one below the size
+                config["max_bytes"] = max(config["max_bytes"], get_size(client))
+            else:
+                assert start_application(client, config) == outcome
 
-        if config["max_bytes"] > 0:
-            config["max_bytes"] = max(config["max_bytes"], size)
         if target.kind == "nats-server":  # it doesn't store a status
             for message in messages:
                 message[2] = re.sub(rb"\ANATS/1.0 [^\r]*", b"NATS/1.0", message[2])
@@ -206,8 +221,13 @@ def test_copy_needs_no_subject_of_another_stream(get_server, tmp_path, kind):
 
 def test_copy_keeps_no_subject_that_it_added():
     source = {"config": {"name": "KV_b", "sources": [{"name": "KV_a"}]}, "state": {}}
-    target = {"config": {"name": "KV_b", "subjects": ["KV_b", "$KV.a.k"]}}
+    target = {"config": {"name": "KV_b", "subjects": ["KV_b", "$KV.a.k"], "num_replicas": 1}}
     assert build_final_config(source, target)["subjects"] == ["KV_b"]
+
+
+def test_empty_bucket_starts_with_a_filler_for_its_last_revision():
+    source = {"config": BUCKET, "state": {"first_seq": 21, "last_seq": 20}}
+    assert build_initial_config(source, "id", replicas=3)["first_seq"] == 20
 
 
 def test_backup_needs_version_2_only_if_a_dict_would_lose_something():

@@ -79,11 +79,12 @@ def with_condition(block: bytes, last: int) -> bytes | None:
 def spell_ttl(block: bytes, ttl: Nanos) -> Iterator[bytes]:
     """Yield the block with `ttl` in several spellings, the most precise first.
 
-    If the remaining TTL is at most the original, one of them is no longer than `block`.
+    If the remaining TTL is at most the original, one of them is no longer than `block`. The first
+    has no unit, as in nats-py, so that it takes no more of a bucket's `max_bytes`.
     """
     before, _, after = _TTL_LINE.split(block, maxsplit=1)
     seconds = -(-ttl // SECOND_NS)
-    texts = (f" {seconds}s", f"{seconds}", f"{-(-seconds // 60)}m", f"{-(-seconds // 3600)}h")
+    texts = (f" {seconds}", f"{seconds}", f"{-(-seconds // 60)}m", f"{-(-seconds // 3600)}h")
     for text in texts:
         yield b"%s\r\nNats-TTL:%s%s" % (before, text.encode(), after)
 

@@ -4,8 +4,8 @@ Most fields are copied unchanged, but some would interfere with the copy. Republ
 every message, limit markers would consume sequence numbers, and a short maximum age would remove
 messages before they are verified. A limit could reject a filler, the header that the copy adds, or
 a value stored before the limit was lowered. The metadata may have no space for the in-progress
-marker. These fields are set in the update that removes it, and so are the subjects, to which the
-copy may have added.
+marker. The update that removes it sets these fields, and undoes the copy's own changes, such as
+`first_seq` and added subjects. An application's request to create its bucket fails if any differs.
 
 Placement and sources refer to the source cluster, so they are skipped with a notice. So is interest
 retention, which would discard the messages, and any setting beyond the limits on a request.
@@ -21,10 +21,10 @@ from kvcore.jetstream.request_limits import read_request
 from kvcore.jetstream.stream.config_rules import ENGINE
 
 IN_PROGRESS_KEY = "kvcore.copy"  # in the target's metadata while the copy is unfinished
-# 0.7.0 set these at the start, so its unfinished copy may have stopped because of them.
-_OBSTRUCTIONS = {"max_msg_size": -1, "discard_new_per_subject": False, "no_ack": False}
 _DEFERRED_FIELDS = (
-    *_OBSTRUCTIONS,
+    "max_msg_size",
+    "discard_new_per_subject",
+    "no_ack",
     "max_age",
     "max_msgs",
     "max_bytes",
@@ -53,39 +53,42 @@ def check(config: JsonResponse) -> None:
 
 def build_initial_config(info: JsonResponse, source_id: str, replicas: int | None) -> JsonResponse:
     """Build the target's configuration for the duration of the copy, tagged with `source_id`."""
-    skipped = _find_skipped_fields(info)
-    omitted = {*skipped, *_DEFERRED_FIELDS}
-    config = {name: value for name, value in info["config"].items() if name not in omitted}
+    omitted = {*_DEFERRED_FIELDS, "first_seq"}
+    config = {name: value for name, value in _select_fields(info).items() if name not in omitted}
     config["metadata"] = {IN_PROGRESS_KEY: source_id}
     if engine := _get_user_metadata(info).get(ENGINE):  # an update can't change it
         config["metadata"][ENGINE] = engine
-    config["subjects"] = _choose_subjects(info)
     config["num_replicas"] = replicas or config["num_replicas"]
-    if info["state"]["first_seq"] > 1:
-        config["first_seq"] = info["state"]["first_seq"]
+    # An empty bucket starts with a filler. Otherwise only this field would record its last
+    # revision, and a new replica in a nats-server cluster would count from 1.
+    if (start := min(info["state"]["first_seq"], info["state"]["last_seq"])) > 1:
+        config["first_seq"] = start
     return config
-
-
-def build_resumed_config(config: JsonResponse) -> JsonResponse | None:
-    """Return the configuration that an unfinished copy needs, or None if it has that already."""
-    changes = {name: off for name, off in _OBSTRUCTIONS.items() if config.get(name, off) != off}
-    return config | changes if changes else None
 
 
 def build_final_config(source: JsonResponse, target: JsonResponse) -> JsonResponse:
     """Build the target's final configuration, with the deferred fields and without the marker."""
-    copied = source["config"].keys() - _find_skipped_fields(source).keys()
-    deferred = {name: source["config"][name] for name in _DEFERRED_FIELDS if name in copied}
-    deferred["subjects"] = _choose_subjects(source)
-    if deferred.get("max_bytes", -1) > 0:  # a limit below the current size would remove messages
-        deferred["max_bytes"] = max(deferred["max_bytes"], target["state"]["bytes"])
-    return {**target["config"], **deferred, "metadata": _get_user_metadata(source)}
+    config = _select_fields(source) | {"num_replicas": target["config"]["num_replicas"]}
+    if get_max_bytes(source):  # a limit below the current size would remove messages
+        config["max_bytes"] = max(config["max_bytes"], target["state"]["bytes"])
+    return config
+
+
+def get_max_bytes(info: JsonResponse) -> int:
+    """Return the bucket's size limit, or 0 if it has none."""
+    return max(int(info["config"].get("max_bytes", 0)), 0)
 
 
 def describe_skipped_fields(info: JsonResponse) -> list[str]:
     """Return a notice, with the reason, for each configured field that is not copied."""
     skipped = _find_skipped_fields(info)
     return [f"{name} is not copied: {reason}" for name, reason in skipped.items()]
+
+
+def _select_fields(info: JsonResponse) -> JsonResponse:
+    skipped = _find_skipped_fields(info)
+    config = {name: value for name, value in info["config"].items() if name not in skipped}
+    return config | {"subjects": _choose_subjects(info), "metadata": _get_user_metadata(info)}
 
 
 def _find_skipped_fields(info: JsonResponse) -> dict[str, str]:
