@@ -221,7 +221,7 @@ class Scenario:
         nemesis.on_inject = lambda _name, _server: self._monitor.timeline.note_fault()
         await asyncio.gather(nemesis.run(), asyncio.sleep(seconds))
 
-    def history(self, bucket: str, stale_gets: bool = False) -> History:
+    def history(self, bucket: str, stale_gets: bool = True) -> History:
         """Return the key-value requests of all clients so far, with their outcomes.
 
         Args:
@@ -234,11 +234,12 @@ class Scenario:
         """
         return wire_history.derive_history(self.simulation, bucket, stale_gets=stale_gets)
 
-    def assert_linearizable(self, bucket: str, stale_gets: bool = False) -> None:
+    def assert_linearizable(self, bucket: str, stale_gets: bool = True) -> None:
         """Fail unless `history(bucket, stale_gets)` is linearizable.
 
         This checks what the bucket returned, not what the application did with it. It allows for
         timeouts, late writes, TTLs and purges. Watches and rejected requests are not checked.
+        Pass `stale_gets=False` if the application tolerates stale reads.
 
         Raises:
             AssertionError: It is not linearizable. The message has a minimal counterexample.

@@ -4,8 +4,8 @@ Each request is one operation, so a client's `create` can appear as a rejected c
 update. An operation lasts from when its request is sent until its reply arrives, even if the caller
 has timed out by then.
 
-The check does not cover watches, gets by revision, the reasons for rejections, the condition of a
-conditional delete, or entries that expire late.
+The check does not cover watches, gets by revision or wildcard, the reasons for rejections, the
+condition of a conditional delete, or entries that expire late.
 """
 
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from kvcore import limits
 from kvcore.jetstream.stream import publish_headers
 from kvcore.limits import Nanos
-from kvcore.nats.subject import matches
+from kvcore.nats.subject import has_wildcard, matches
 from kvcore.sim.faults.operations import History, Operation, OperationKind
 from kvcore.sim.network.exchange_recorder import Exchange
 from kvcore.sim.simulation import Simulation
@@ -25,13 +25,17 @@ from kvcore.verify.linearizability import MAX_STEPS, check_linearizability
 
 _NO_MESSAGE_FOUND = 10037
 _FIRST_SERVER_ERROR = 500
+_STALE_GETS_ADVICE = (
+    "The history is linearizable without the gets that NATS may serve stale. "
+    "If your application tolerates stale reads, pass stale_gets=False."
+)
 
 
 class UndecidableHistoryError(Exception):
     """The recorded traffic can neither prove nor disprove linearizability."""
 
 
-def derive_history(simulation: Simulation, bucket: str, *, stale_gets: bool = False) -> History:
+def derive_history(simulation: Simulation, bucket: str, *, stale_gets: bool = True) -> History:
     """Return the operations of all clients on a bucket so far, ordered by start time.
 
     Args:
@@ -62,7 +66,7 @@ def _may_be_stale(simulation: Simulation, get: Exchange) -> bool:
 
 
 def assert_linearizable(
-    simulation: Simulation, bucket: str, *, stale_gets: bool = False, steps: int = MAX_STEPS
+    simulation: Simulation, bucket: str, *, stale_gets: bool = True, steps: int = MAX_STEPS
 ) -> None:
     """Check the history from `derive_history`, giving up after `steps` search steps.
 
@@ -71,19 +75,35 @@ def assert_linearizable(
         UndecidableHistoryError: No operation succeeded, the search gave up, or the bucket was used
             in a way that the checker does not model.
     """
+    failure = _find_failure(simulation, bucket, steps, stale_gets=stale_gets)
+    if failure is None:
+        return
+    if stale_gets:
+        remaining = _find_failure(simulation, bucket, steps, stale_gets=False)
+        if remaining is None:
+            failure = type(failure)(f"{failure}\n{_STALE_GETS_ADVICE}")
+        elif isinstance(remaining, AssertionError):
+            failure = remaining  # a stale read must not hide a worse violation
+    raise failure
+
+
+def _find_failure(
+    simulation: Simulation, bucket: str, steps: int, *, stale_gets: bool
+) -> AssertionError | UndecidableHistoryError | None:
     history = derive_history(simulation, bucket, stale_gets=stale_gets)
     prefix = f"Cannot check bucket {bucket!r} for linearizability"
     if not history.count("ok"):
-        raise UndecidableHistoryError(f"{prefix}: no operation on it has succeeded.")
+        return UndecidableHistoryError(f"{prefix}: no operation on it has succeeded.")
     report = check_linearizability(history, steps=steps)
+    if report.result == "valid":
+        return None
     if report.result == "unknown":
-        raise UndecidableHistoryError(
+        return UndecidableHistoryError(
             f"{prefix}: the search gave up after {steps:,} steps. Use a shorter run or more keys."
         )
-    if report.result == "invalid":
-        if reason := next(_BucketTraffic(simulation, bucket).find_unmodeled_changes(), None):
-            raise UndecidableHistoryError(f"{prefix}: {reason}, which may explain this:\n{report}")
-        raise AssertionError(f"Bucket {bucket!r} is not linearizable. Its history is {report}")
+    if reason := next(_BucketTraffic(simulation, bucket).find_unmodeled_changes(), None):
+        return UndecidableHistoryError(f"{prefix}: {reason}, which may explain this:\n{report}")
+    return AssertionError(f"Bucket {bucket!r} is not linearizable. Its history is {report}")
 
 
 class _BucketTraffic:
@@ -104,7 +124,7 @@ class _BucketTraffic:
             for exchange in sorted(self._exchanges, key=lambda exchange: exchange.sent)
             if (request := parse_request(exchange.subject, exchange.headers, exchange.payload))
             and request.bucket == bucket
-            and not (request.op == "get" and request.key.startswith("#"))
+            and not (request.op == "get" and (request.key[0] == "#" or has_wildcard(request.key)))
         ]
         self._configs = [config for _, config in self._find_stream_calls("CREATE", "UPDATE")]
         self._ttls = {config["max_age"] for config in self._configs if config.get("max_age")}
@@ -172,9 +192,10 @@ def _convert_request(number: int, exchange: Exchange, request: KeyRequest) -> Op
     if kind in ("create", "update") and publish_headers.EXPECTED_SUBJECT in exchange.headers:
         kind = "put"  # the condition is about another key
     expected = (request.expected or 0) if kind == "update" else 0
-    return Operation(
-        number, exchange.client, kind, request.key, request.value, expected, exchange.sent
-    )
+    # Computation takes no virtual time, so a request is often sent at the instant of the previous
+    # reply. The checker would take the two for concurrent, and accept a stale read.
+    began = exchange.sent if exchange.arrived == exchange.sent else exchange.sent + 1
+    return Operation(number, exchange.client, kind, request.key, request.value, expected, began)
 
 
 def _add_outcome(operation: Operation, exchange: Exchange) -> Operation:

@@ -30,7 +30,7 @@ async def run_workers(pause: float, sim: Scenario) -> None:
     await kv.put("jobs", b"0")
     sim.spawn(increment_counter, pause, count=3)
     await sim.inject_faults(seconds=60)
-    sim.assert_linearizable("counters")
+    sim.assert_linearizable("counters", stale_gets=False)
 
 
 def measure_cost(pause: float, seeds: int) -> dict[str, float | str]:

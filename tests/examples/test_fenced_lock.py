@@ -27,7 +27,7 @@ async def count_under_faults(sim, counter_class=FencedCounter):
     before = counter.value
     await asyncio.sleep(15)
     assert counter.value > before, "the workers have stopped"
-    sim.assert_linearizable(BUCKET.bucket)
+    sim.assert_linearizable(BUCKET.bucket, stale_gets=False)
 
 
 @pytest.mark.parametrize("seed", seeds(0, slow=1, soak=500))
