@@ -225,6 +225,13 @@ def test_invalid_frame_is_rejected(frame):
         next(FrameReader().feed(encode_frame(frame)))
 
 
+def test_hello_is_compatible_with_the_previous_release():
+    assert b'"confirms_edits":true' in encode_frame(ME)  # a meta leader of 0.8.0 requires it
+    fields = {"protocol": 5, **to_builtins(ME), "confirms_changes": True}  # as 0.8.0 sends them
+    text = json.dumps(fields).encode()
+    assert list(FrameReader().feed((1 + len(text)).to_bytes(4, "big") + b"\x01" + text)) == [ME]
+
+
 @pytest.mark.parametrize("field", ME.__struct_encode_fields__)
 def test_hello_field_types_are_validated(field):
     fields = {"protocol": protocol.PROTOCOL, **to_builtins(ME)}

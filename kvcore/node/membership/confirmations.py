@@ -131,11 +131,10 @@ class Confirmations:
     # -- asking a stream's leader -----------------------------------------------------------
 
     def _send_query(self, stream: str, query: ChangeQuery) -> None:
-        leader, is_edit = self._view.leader_of(stream), isinstance(query, EditQuery)
-        hello = self._routes.hello(leader)
+        leader = self._view.leader_of(stream)
         if leader == self._view.own:
             self.on_query(leader, query)
-        elif hello is not None and (hello.confirms_edits or not is_edit):
+        else:
             self._routes.send(leader, query)
 
     def on_query(self, peer: str, query: ChangeQuery) -> None:

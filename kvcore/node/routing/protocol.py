@@ -56,8 +56,7 @@ class Hello(FrozenStruct, tag="hello"):
         was_standalone: Whether it ran standalone and no server has joined it since.
         members: The meta group's members, while a peer is looking for a cluster to join.
         has_leader: Whether the meta group has a leader, under the same condition.
-        confirms_changes: Always true. Without it, a meta leader of 0.7.0 sends no `ChangeQuery`.
-        confirms_edits: Whether it accepts an `EditQuery`, which 0.7.0 doesn't.
+        confirms_edits: Always true. Without it, a meta leader of 0.8.0 sends no `EditQuery`.
     """
 
     name: str
@@ -85,7 +84,6 @@ class Hello(FrozenStruct, tag="hello"):
     was_standalone: bool = False
     members: tuple[str, ...] = ()
     has_leader: bool = False
-    confirms_changes: bool = False
     confirms_edits: bool = False
 
 
