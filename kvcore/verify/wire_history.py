@@ -124,7 +124,7 @@ class _BucketTraffic:
             for exchange in sorted(self._exchanges, key=lambda exchange: exchange.sent)
             if (request := parse_request(exchange.subject, exchange.headers, exchange.payload))
             and request.bucket == bucket
-            and not (request.op == "get" and (request.key[0] == "#" or has_wildcard(request.key)))
+            and not (request.op == "get" and (request.key[:1] == "#" or has_wildcard(request.key)))
         ]
         self._configs = [config for _, config in self._find_stream_calls("CREATE", "UPDATE")]
         self._ttls = {config["max_age"] for config in self._configs if config.get("max_age")}
