@@ -46,9 +46,10 @@ class ProgressBars:
         self._console.print(line, highlight=False, soft_wrap=True)
 
     def begin(self, label: str, completed: int, total: int) -> None:
-        """Start a new phase with `completed` of `total` revisions done."""
+        """Start a phase with `completed` of `total` revisions done. A retry keeps its bar."""
+        if label != self._label:
+            self._task = self._bars.add_task(label, total=max(total, 1), completed=completed)
         self._label, self._total = label, total
-        self._task = self._bars.add_task(label, total=max(total, 1), completed=completed)
 
     def update(self, count: int) -> None:
         """Set the current phase's progress to `count` revisions."""
