@@ -429,6 +429,7 @@ class Driver:
     def _on_synced(self, ticket: int, duration: Nanos = 0) -> None:
         self._unsynced_bytes = 0
         self._confirm_sync(ticket, duration)
+        self._schedule()  # paused clients must resume, even if the node had nothing to confirm
 
     def _schedule_maintenance(self, delay: Nanos) -> None:
         if self._maintenance_timer is None:

@@ -105,7 +105,7 @@ class MemoryMonitor:
         self._measure = measure
         self._measure_at: Nanos = 0
         self._peak_until: Nanos = 0
-        self._peak_bytes = 0  # the most unsynced input in the last interval
+        self._peak_bytes = 0  # of unsynced input; it counts until `_peak_until`
         self._measured_bytes = 0  # stored and unsynced, at the last measurement
         self._spare_bytes = 0  # free beyond the margin, at the last measurement
 
