@@ -27,7 +27,8 @@ _NO_MESSAGE_FOUND = 10037
 _FIRST_SERVER_ERROR = 500
 _STALE_GETS_ADVICE = (
     "The history is linearizable without the gets that NATS may serve stale. "
-    "If your application tolerates stale reads, pass stale_gets=False."
+    "If your application tolerates stale reads, pass stale_gets=False. "
+    "That leaves those gets unchecked, even one that reveals a lost write."
 )
 
 
@@ -161,6 +162,8 @@ class _BucketTraffic:
         for config in self._configs:
             if config.get("mirror") or config.get("sources"):
                 yield "it copies entries from another stream"
+            if config.get("subject_transform"):
+                yield "it transforms subjects"
             limit = max(config.get("max_msgs") or 0, config.get("max_bytes") or 0)
             if limit > 0 and config.get("discard") != "new":
                 yield "it discards old entries when it is full"
@@ -193,7 +196,8 @@ def _convert_request(number: int, exchange: Exchange, request: KeyRequest) -> Op
         kind = "put"  # the condition is about another key
     expected = (request.expected or 0) if kind == "update" else 0
     # Computation takes no virtual time, so a request is often sent at the instant of the previous
-    # reply. The checker would take the two for concurrent, and accept a stale read.
+    # reply. The checker would take the two for concurrent, and accept a stale read. Only a
+    # request that arrived without delay can have taken effect at that instant.
     began = exchange.sent if exchange.arrived == exchange.sent else exchange.sent + 1
     return Operation(number, exchange.client, kind, request.key, request.value, expected, began)
 
