@@ -80,7 +80,7 @@ def spell_ttl(block: bytes, ttl: Nanos) -> Iterator[bytes]:
     """Yield the block with `ttl` in several spellings, the most precise first.
 
     If the remaining TTL is at most the original, one of them is no longer than `block`. The first
-    has no unit, as in nats-py, so that it takes no more of a bucket's `max_bytes`.
+    has no unit, so that a TTL that nats-py wrote takes no more of a bucket's `max_bytes`.
     """
     before, _, after = _TTL_LINE.split(block, maxsplit=1)
     seconds = -(-ttl // SECOND_NS)
