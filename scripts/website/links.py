@@ -51,8 +51,8 @@ class Site:
             if url.scheme or url.netloc or not url.path:
                 continue
             target = (file.parent / unquote(url.path)).resolve()
-            if not (target.exists() and target.is_relative_to(ROOT)):
-                raise SystemExit(f"{file} links to {url.path}, which is not in the repository.")
+            if not (target.is_file() and target.is_relative_to(ROOT)):
+                raise SystemExit(f"{file} links to {url.path}, which is no file of the repository.")
             if target.is_relative_to(course.COURSE / "kvcourse"):  # its page would show solutions
                 tag.unwrap()
                 continue
@@ -63,7 +63,7 @@ class Site:
 
 def locate_page(file: Path) -> str:
     """Return the address of a file's page, relative to the site's root."""
-    if file.is_dir() or file == course.COURSE / course.START_PAGE:  # a folder, such as the extras
+    if file == course.COURSE / course.START_PAGE:
         return "index.html"
     if file.suffix == ".ipynb" or file in course.list_examples():
         return f"lessons/{file.stem}.html"

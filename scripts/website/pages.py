@@ -21,6 +21,7 @@ from kvcore.viz.palette import stylesheet
 from scripts.outputs import execute
 from scripts.website.links import TEMPLATES, Site
 from scripts.website.split import split
+from scripts.website.tables import label_cells
 
 _ROW = re.compile(r"(?P<name>\w+)\.ipynb\) \| (?P<topics>.+) \| \d+ \|")
 _SAVE = "[*Out.values()][-1].save({path!r}, {title!r})"
@@ -121,7 +122,7 @@ def _write_home_page(site: Site, lessons: list[Path], prefetch: list[str]) -> No
 
 
 def _write_text_page(site: Site, notebook: Path) -> None:
-    body = site.resolve_links(markdown2html(_read_text(notebook)), notebook)
+    body = site.resolve_links(label_cells(markdown2html(_read_text(notebook))), notebook)
     site.write_page(notebook, "page.html", title=title(notebook), body=body)
 
 

@@ -25,6 +25,9 @@ pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("si
 IS_ONLINE = os.environ.get("KVCORE_ONLINE") == "1"
 LESSON = "00_start_here.ipynb"
 PHONE = {"width": 390, "height": 844}
+FIND_HIDDEN_CELLS = """[...document.querySelectorAll('.text tr:not(.labels) > td:not(:empty)')]
+    .filter(cell => !cell.offsetWidth || cell.getBoundingClientRect().right > innerWidth)
+    .map(cell => cell.textContent)"""
 WRONG = "async def get_text(kv, key): return 'always the same'\n"
 RIGHT = """from nats.js.errors import KeyNotFoundError
 async def get_text(kv, key):
@@ -164,7 +167,10 @@ def test_every_internal_link_leads_to_a_file_and_its_anchor(site):
     assert sorted((path, url.geturl()) for path, url in internal if not is_alive(url)) == []
     targets = {(path, url.path.removeprefix("site/")) for path, url in internal}
     assert targets >= {
-        ("index.html", "source/README.html"),
+        ("index.html", "lessons/glossary.html"),
+        ("api/kvcore/lab.html", "docs/index.html"),
+        ("docs/README.html", "docs/images/architecture.svg"),
+        ("source/README.html", "lessons/extra_1_multi_key_updates.html"),
         ("lessons/13_fault_injection_testing.html", "docs/testing.html"),
         ("lessons/conclusion.html", "docs/tour.html"),
         ("api/kvcore/lab.html", "docs/like-nats.html"),
@@ -348,6 +354,44 @@ def test_controls_work_in_jupyterlite(site, page, lesson):
     assert lab.errors() == []
 
 
+def test_read_only_lesson_says_so_and_describes_no_toolbar(site, page):
+    _, base = site
+    page.goto(f"{base}/lessons/00_start_here.html")
+    text = page.locator("main").inner_text()
+    assert text.startswith("This page is read-only")
+    assert "Shift+Enter" not in text
+
+
+def test_header_leads_to_every_guide_and_a_guide_lists_its_sections(site, page):
+    _, base = site
+    page.goto(base)
+    page.locator("header").get_by_role("link", name="Guides").click()
+    page.wait_for_url("**/docs/index.html")
+    links = page.locator("main a").evaluate_all("links => links.map(link => link.href)")
+    assert set(links) >= {f"{base}/docs/{each.stem}.html" for each in ROOT.glob("docs/*.md")}
+
+    page.goto(f"{base}/docs/differences.html")
+    sections = page.get_by_role("navigation", name="Sections").get_by_role("link")
+    assert sections.all_inner_texts() == page.locator("h2, h3").all_inner_texts()
+    assert page.locator("table").first.bounding_box()["width"] > 1000  # the text has 760
+
+
+@pytest.mark.parametrize(
+    ("name", "cell", "label"),
+    [
+        ("docs/benchmarks", "Get latency (ms)", "Operations"),
+        ("docs/benchmarks", "Restart time (s)", "Keys (kvcore R1)"),
+        ("docs/differences", "The leader runs every watch", "kvcore"),
+    ],
+)
+def test_a_phone_shows_each_cell_with_its_heading(site, page, name, cell, label):
+    _, base = site
+    page.set_viewport_size(PHONE)
+    page.goto(f"{base}/{name}.html")
+    shown = page.locator("td", has_text=cell).first
+    assert shown.evaluate("cell => getComputedStyle(cell, '::before').content") == f'"{label}: "'
+
+
 def test_plots_on_a_page_have_alt_text(site, page):
     _, base = site
     page.goto(f"{base}/lessons/playground.html")
@@ -357,16 +401,15 @@ def test_plots_on_a_page_have_alt_text(site, page):
 def test_pages_fit_a_phone_and_the_header_hides_no_anchor(site, page):
     folder, base = site
     page.set_viewport_size(PHONE)
-    widths = {}
+    widths, hidden_cells = {}, {}
     for path in list_pages(folder):
         if not path.endswith(".py.html"):  # these have the layout of the examples
             page.goto(f"{base}/{path}")
             widths[path] = page.evaluate("document.documentElement.scrollWidth")
+            hidden_cells[path] = page.evaluate(FIND_HIDDEN_CELLS)
     assert {path: width for path, width in widths.items() if width > PHONE["width"]} == {}
+    assert {path: cells for path, cells in hidden_cells.items() if cells} == {}
 
-    page.goto(f"{base}/docs/configuration.html")
-    meaning = page.get_by_role("columnheader", name="meaning").first.bounding_box()
-    assert meaning["x"] + meaning["width"] <= PHONE["width"]
     page.goto(f"{base}/lessons/00_start_here.html")
     assert page.locator("div.kv > img").first.bounding_box()["width"] > PHONE["width"]
 
