@@ -199,6 +199,7 @@ class NotebookGrading:
         for index, cell in enumerate(self._cells):
             if cell.is_code and "NameError" in self._run_student_cell(index):
                 misplaced.append(index)
+        # A student may have run the cells in another order, so a name may be defined further down.
         for index in misplaced:
             if index in self._edited:
                 self._run_student_cell(index)
