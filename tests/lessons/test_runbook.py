@@ -21,7 +21,8 @@ FOUNDERS = ("n1", "n2", "n3")
 
 def read_commands(heading):
     text = GUIDE.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    return "".join(re.findall(r"```sh\n(.*?)```", text, re.DOTALL)).splitlines()
+    blocks = re.findall(r"```sh\n(.*?) *```", text, re.DOTALL)
+    return [line.strip() for line in "".join(blocks).splitlines()]
 
 
 class Operator:
