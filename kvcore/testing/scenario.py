@@ -174,6 +174,9 @@ class Scenario:
         and reconnects may still be in progress when this returns. The test fails if it never awaits
         the call.
 
+        Faults that the test injected before the call stay in force, except that killing a process
+        ends its pause.
+
         Args:
             seconds: The virtual time during which faults occur.
             faults: The names to choose from. The default is app-kill, app-terminate, app-pause,
