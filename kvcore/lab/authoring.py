@@ -6,7 +6,8 @@
 - Use a cluster: `in_simulation` runs an async scenario. Inside it, `call_answer` calls the
   learner's function, and raises `NeverReturned` if it hangs. In a bucket from `create_bucket`, no
   value or loop counter equals a revision.
-- Support `replay`: `run_case` and `mark_case` let it rerun one case instead of a whole seed.
+- Support `replay`: `run_case` and `mark_case` let it rerun one case instead of a whole seed. If you
+  reject an exception of the learner's, write `raise Rejected(…) from error` to keep its traceback.
 - Ask questions: `questionnaire` defines an exercise with one `Question` per key of a dict. A check
   that computes its questions calls `grade_quiz` instead.
 

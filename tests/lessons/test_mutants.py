@@ -1,4 +1,7 @@
-"""Mutation testing: a check must reject every mutant of its solutions that is not harmless."""
+"""Mutation testing: a check must reject every mutant of its solutions that is not harmless.
+
+`-s` lists each verdict. Set `KVCORE_MUTANT` to part of a mutant's name to grade only that mutant.
+"""
 
 import json
 import os

@@ -6,7 +6,8 @@
     timeouts_wide = solution((1000, 3000))
 
 The markers do nothing at run time. The loader finds them in the file's syntax tree, so use them
-at the top level, under these names, and with literal keyword arguments.
+at the top level, under these names, and with literal keyword arguments. The loader replaces a
+solution's name with the notebook's, so the file must use that name for nothing else.
 
 A solution class may subclass a solution of an earlier exercise. The loader copies the inherited
 methods into it, so that `reveal` prints one complete class. Its methods therefore replace the

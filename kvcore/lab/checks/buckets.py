@@ -24,6 +24,9 @@ async def create_bucket(js: JetStreamContext, **options: Any) -> KeyValue:
     """Call `js.create_key_value` for a bucket whose revisions start at `FIRST_REVISION`.
 
     In a bucket that starts at 1, a loop counter or a small value can pass for a revision.
+
+    Where an answer may search the history under a time limit, as in 06b and 16a, a pause after each
+    missing revision would use up the time. Start at 1 there, and vary the revision between cases.
     """
     with patch.object(js, "add_stream", partial(js.add_stream, first_seq=FIRST_REVISION)):
         kv = await js.create_key_value(**options)
