@@ -52,7 +52,7 @@ class Site:
                 continue
             target = (file.parent / unquote(url.path)).resolve()
             if not (target.is_file() and target.is_relative_to(ROOT)):
-                raise SystemExit(f"{file} links to {url.path}, which is no file of the repository.")
+                raise SystemExit(f"{file} links to {url.path}, which is not a file in the project.")
             if target.is_relative_to(course.COURSE / "kvcourse"):  # its page would show solutions
                 tag.unwrap()
                 continue
