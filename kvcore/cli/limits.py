@@ -1,4 +1,4 @@
-"""Limits on the input of the `kvcore` commands. `docs/server.md` has those of kv and copy."""
+"""Limits on the input of the `kvcore` commands. `docs/server.md` lists them for users."""
 
 from kvcore.limits import MAX_PENDING_OUTPUT_BYTES, MIB
 
